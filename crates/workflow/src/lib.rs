@@ -90,7 +90,7 @@ pub use format::filter::{Action, Filter};
 pub use format::journal::{Entry, Progress, Sort};
 pub use format::payload::Payload;
 pub use format::pending::Pending;
-pub use format::rewind::{Resume, Resumed};
+pub use format::rewind::{Resume, ResumeDetails, Resumed};
 pub use format::summary::{Status, Summary, Warning};
 pub use format::timetable::{Overlap, PastRun, Timetable};
 pub use format::wire::KIND_PREFIX;
@@ -98,6 +98,8 @@ pub use function::Workflow;
 pub use function::operation::Operation;
 pub use function::saga::{Saga, Undo};
 pub use queue::{Limits, Permit, QUEUE_PREFIX, QueueSummary, Rate, TenantSummary};
+#[doc(hidden)]
+pub use server::survey::disagreements;
 pub use server::{PAUSED_REMINDER, WARNING_INDEX};
 
 #[doc = include_str!("../docs/design.md")]

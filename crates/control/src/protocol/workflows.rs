@@ -60,7 +60,7 @@ pub struct RunInfo {
     pub ended_ms: Option<u64>,
     /// Its result.
     pub result: Option<String>,
-    /// Why it is paused, or has ended without a result.
+    /// Why it is paused, waits for its turn, or has ended without a result.
     pub reason: Option<String>,
     /// The operations that it waits for.
     pub pending: Vec<OperationInfo>,
@@ -279,6 +279,18 @@ pub struct RunResumed {
     pub renewed: Vec<String>,
     /// How many run again in all.
     pub count: u64,
+    /// The signals that may answer a repeated operation, and are kept.
+    pub kept_signals: Vec<String>,
+    /// The signals that are discarded, so that the run waits for new ones.
+    pub awaited_signals: Vec<String>,
+    /// The sleeps until a time that has passed.
+    pub passed_deadlines: Vec<String>,
+    /// The runs that are deleted and started again.
+    pub replaced_runs: Vec<String>,
+    /// The operations that run again in children.
+    pub repeated_in_children: Vec<String>,
+    /// Why children cannot be resumed. The run pauses when it reaches such a child.
+    pub questions: Vec<String>,
 }
 
 /// Waits for a run's result. The answer is `None` if it has not ended by then.

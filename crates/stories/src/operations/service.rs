@@ -60,8 +60,7 @@ impl Ledger {
 async fn job(wf: Workflow, (): ()) -> Result<(), Failure> {
     let (key, saga) = (wf.key(), wf.saga());
     let body = async {
-        book(&wf, "debit", key, 1).await?;
-        saga.undo(book(&wf, "credit", key, -1)).reverses("debit");
+        saga.with_undo(book(&wf, "debit", key, 1), book(&wf, "credit", key, -1)).await?;
         let charge = effect(&wf, "charge", key, |job, key| {
             job.charges.insert(key.to_owned());
             job.most_charges = job.most_charges.max(job.standing_charges());

@@ -3,7 +3,7 @@
 use crate::client::{Command, Run};
 use crate::format::rewind::{Resume, Resumed};
 use crate::format::timetable::Overlap;
-use crate::format::wire::Control;
+use crate::format::wire::{Control, ResumeInDetail};
 
 impl<I, O> Run<I, O> {
     /// Has the run's operations fail as [cancelled](crate::Failure::is_cancelled) from now on, except undo actions and those that are
@@ -29,7 +29,8 @@ impl<I, O> Run<I, O> {
 
     /// Resumes a run that is paused for a divergence, or for a saga that could not undo its work. **Read its reason and its journal first.**
     ///
-    /// The operations so far are not checked any more, so an effect may be repeated or stay uncompensated. The journal records that.
+    /// An effect may then be repeated, or stay uncompensated. It accepts only that reason, so the run may pause again for another.
+    /// The journal records it. A [resume](Self::resume) accepts nothing.
     /// The result is `false` unless the run is [acceptable](crate::Summary::is_acceptable), which needs version 3 of the store.
     pub fn accept(&self) -> Command<bool> {
         self.control(Control::Accept)
@@ -39,10 +40,11 @@ impl<I, O> Run<I, O> {
     ///
     /// **No effect that still stands is repeated, and none that was undone is trusted.** The operation that has failed runs again,
     /// with the same idempotency key unless it was [refused](crate::Failure::refused). So do those that a saga has
-    /// [reversed](crate::Undo::reverses), with new keys. Failed children are resumed too.
+    /// [undone](crate::Saga::with_undo), with new keys. Failed children are resumed too.
     ///
-    /// It fails as [`Error::Invalid`](crate::Error::Invalid) for a child, and if other effects have followed the failure, because they
-    /// may have undone something. [`resume_with`](Self::resume_with) takes your answer to that. The run pauses for further choices if a
+    /// It fails as [`Error::Invalid`](crate::Error::Invalid) for a child, and with a question wherever the journal lacks a fact:
+    /// whether an effect after the failure has undone something, or whether a signal is still valid.
+    /// [`resume_with`](Self::resume_with) takes the answers that the question names. The run pauses for further choices if a
     /// child refuses in that way, or if an operation's input has changed: see [`Resume::repeat`].
     pub fn resume(&self) -> Command<Resumed> {
         self.resume_with(Resume::new())
@@ -50,7 +52,12 @@ impl<I, O> Run<I, O> {
 
     /// Like [`resume`](Self::resume), with choices.
     pub fn resume_with(&self, choices: Resume) -> Command<Resumed> {
-        Command::of(self.address().call(choices))
+        let detailed =
+            self.address().call(ResumeInDetail { choices: choices.clone(), is_from_parent: false });
+        Command {
+            newer: Some((detailed, Resumed::from_payload)),
+            ..Command::of(self.address().call(choices))
+        }
     }
 
     /// Has a run that has ended repeat an operation and all later ones, as [`Resume::from`] describes.

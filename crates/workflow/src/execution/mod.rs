@@ -18,7 +18,7 @@ pub(crate) mod wave;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll, Waker};
 
@@ -32,7 +32,7 @@ use crate::execution::polling::{Function, Polls, locked};
 use crate::execution::report::Report;
 use crate::execution::scope::Scope;
 use crate::format::error::Error;
-use crate::format::journal::{Id, Nonce};
+use crate::format::journal::{Id, Nonce, Sort};
 use crate::format::payload::Payload;
 use crate::replay::{End, Replay};
 
@@ -46,10 +46,6 @@ pub(crate) struct Execution {
     pub(crate) is_in_step: AtomicBool,
     /// Of the part of the function that is being polled.
     pub(crate) scope: Mutex<Scope>,
-    /// How many sagas the function has created.
-    pub(crate) sagas: AtomicU64,
-    /// Likewise for each name of a `map`, with its scope.
-    pub(crate) maps: Mutex<BTreeMap<String, u64>>,
     /// The first type that the function has read whose order is new in each replay.
     pub(crate) unordered: OnceLock<&'static str>,
     pub(crate) polls: Arc<Polls>,
@@ -123,6 +119,10 @@ impl Shared {
         let Some((id, withdrawal)) = self.replay.withdraw(name, std::thread::panicking()) else {
             return false;
         };
+        // A saga undoes a message only if it was recorded by now, so it must not be sent later.
+        if id.sort == Sort::Send {
+            self.reports.retain(|(reporter, _)| (&reporter.name, reporter.nth) != (&id.name, id.nth));
+        }
         self.reports.push_back((id, Report::Withdrawn(withdrawal)));
         true
     }
@@ -173,8 +173,6 @@ impl Execution {
             nonce,
             is_in_step: false.into(),
             scope: Mutex::default(),
-            sagas: 0.into(),
-            maps: Mutex::default(),
             form: replay.policy().form(),
             unordered: OnceLock::new(),
             polls: Arc::default(),

@@ -2,10 +2,13 @@
 
 use std::error::Error;
 use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::ending;
 use crate::format::summary::Status;
 
 /// Why a step or a run has failed. `?` converts any error or text into one, and a step that returns that is retried.
@@ -26,7 +29,10 @@ use crate::format::summary::Status;
 /// ```
 ///
 /// Only its text is recorded. Return an outcome that the function must tell apart as `Ok`, in a type of your own.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+///
+/// Inside a function it knows the operation that it comes from, so that a [resume](crate::Run::resume) repeats that one. Return it, or
+/// put its text into another: `Failure::new(format!("not shipped: {failure}"))`.
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Failure {
     message: String,
     cause: Cause,
@@ -34,6 +40,16 @@ pub struct Failure {
     pub(crate) again: Again,
     #[serde(skip)]
     is_timeout: bool,
+    /// It is no part of the value: equality and `Debug` ignore it.
+    #[serde(skip)]
+    source: Option<Arc<Source>>,
+}
+
+/// Where the function has got a failure. Its clones share this.
+struct Source {
+    causes: Vec<ending::Cause>,
+    /// The function has read its text.
+    is_read: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +78,7 @@ impl Failure {
             cause: Cause::Error,
             again: Again::ByPolicy,
             is_timeout: false,
+            source: None,
         }
     }
 
@@ -99,6 +116,9 @@ impl Failure {
     /// Its text.
     #[must_use]
     pub fn message(&self) -> &str {
+        if let Some(source) = &self.source {
+            source.is_read.store(true, Ordering::Relaxed);
+        }
         &self.message
     }
 
@@ -131,7 +151,45 @@ impl Failure {
 
     /// As it is read from the journal, so that the function cannot tell a replay from the first time.
     pub(crate) fn recorded(self) -> Self {
-        Self { again: Again::ByPolicy, is_timeout: false, ..self }
+        Self { again: Again::ByPolicy, is_timeout: false, source: None, ..self }
+    }
+
+    pub(crate) fn caused_by(self, causes: Vec<ending::Cause>) -> Self {
+        Self { source: Some(Arc::new(Source { causes, is_read: false.into() })), ..self }
+    }
+
+    /// `None` if the function has created it.
+    pub(crate) fn causes(&self) -> Option<&[ending::Cause]> {
+        self.source.as_ref().map(|source| &source.causes[..])
+    }
+
+    /// Whether a clone of it still exists.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| Arc::strong_count(source) > 1)
+    }
+
+    /// Whether the function has read the text of that very failure, and has put it into this one.
+    pub(crate) fn wraps(&self, inner: &Self) -> bool {
+        let is_read = inner.source.as_ref().is_some_and(|source| source.is_read.load(Ordering::Relaxed));
+        is_read && self.message.contains(&inner.message)
+    }
+}
+
+impl PartialEq for Failure {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { message, cause, again, is_timeout, source: _ } = self;
+        (message, cause, again, is_timeout) == (&other.message, &other.cause, &other.again, &other.is_timeout)
+    }
+}
+
+impl Eq for Failure {}
+
+impl fmt::Debug for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { message: _, cause, again, is_timeout, source: _ } = self;
+        let mut fields = formatter.debug_struct("Failure");
+        fields.field("message", &self.message()).field("cause", cause);
+        fields.field("again", again).field("is_timeout", is_timeout).finish()
     }
 }
 
@@ -152,7 +210,7 @@ impl From<Failure> for anyhow::Error {
 
 impl fmt::Display for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.message)
+        formatter.write_str(self.message())
     }
 }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::failure::{Failure, shortened};
 use crate::format::mark::{Mark, Note};
+use crate::format::path::Path;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::policy::Policy;
 
@@ -73,8 +74,10 @@ pub enum Progress<T> {
     /// The next value of a step.
     Value(String, T),
     /// The step's attempt has failed, or was lost or abandoned. Discard its values. Another attempt may follow.
+    ///
+    /// It also follows `Ended`, once for each use of the name whose result a [resume](crate::Run::resume) or rewind has voided.
     Restarted(String),
-    /// The step makes no further attempt. Values that were not discarded are those of the attempt that has succeeded.
+    /// The step makes no further attempt, unless its run is resumed. Values that were not discarded are those of the attempt that has succeeded.
     Ended(String),
 }
 
@@ -207,6 +210,34 @@ impl Entry {
             unread: BTreeMap::new(),
             is_inserted: false,
             mark: Mark::default(),
+        }
+    }
+
+    /// The scopes of its operation. `None` if they are unknown.
+    pub(crate) fn path(&self) -> Option<Path<'_>> {
+        self.mark.path(&self.name)
+    }
+
+    /// Stands in for an operation that the function has dropped. It is in no journal.
+    pub(crate) fn dropped(id: &Id) -> Self {
+        Self {
+            nth: id.nth,
+            result: Err(Failure::new("dropped")),
+            mark: Mark { build: None, target: None, ..id.mark.clone() },
+            ..Self::arrived(id.sort, id.name.clone(), Payload::unit(), id.began_ms)
+        }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.result.is_err() || self.is_refused()
+    }
+
+    /// A step or child may take effect and still fail.
+    pub(crate) fn may_have_effect(&self) -> bool {
+        match self.sort {
+            Sort::Step | Sort::Child => !self.mark.is_refused,
+            Sort::Transaction | Sort::Send => !self.has_failed(),
+            Sort::Input | Sort::Signal | Sort::Wait | Sort::Sleep | Sort::Value => false,
         }
     }
 

@@ -1,8 +1,11 @@
 //! The choices of a resume, and what it stores in a journal. `resume` decides that.
 
+use genserver::cbor::Form;
 use serde::{Deserialize, Serialize};
 
+use crate::format::error::Error;
 use crate::format::mark::Uses;
+use crate::format::payload::Payload;
 
 /// The choices of [`Run::resume_with`](crate::Run::resume_with).
 ///
@@ -36,6 +39,30 @@ pub struct Resumed {
     pub renewed: Vec<String>,
     /// How many run again in all.
     pub count: u64,
+    /// It is not serialised with the other fields, and is empty if the run's leader has release 0.1.4.
+    #[serde(skip)]
+    pub details: ResumeDetails,
+}
+
+/// What a [resume](crate::Run::resume) means for signals, deadlines and other runs.
+///
+/// Each list has the first 32 names, and covers the first 32 children that are resumed too. A name in a child reads `child/name`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ResumeDetails {
+    /// The signals that may answer a repeated operation, and that the operator has kept.
+    pub kept_signals: Vec<String>,
+    /// The signals that are discarded, so that the function waits for new ones.
+    pub awaited_signals: Vec<String>,
+    /// The sleeps until a time that has passed. Each ends at once, unless its time follows from a repeated operation.
+    pub passed_deadlines: Vec<String>,
+    /// The runs that are deleted and started again, as `kind/key`.
+    pub replaced_runs: Vec<String>,
+    /// The operations that run again in children.
+    pub repeated_in_children: Vec<String>,
+    /// Why children cannot be resumed with these choices. The run pauses when it reaches such a child.
+    pub questions: Vec<String>,
 }
 
 /// What a resume changes in a journal.
@@ -63,7 +90,7 @@ impl Resume {
     }
 
     /// Rewinds to the last use of an operation, or to one such as `ask#3`. **It and all later operations run again**, with new
-    /// idempotency keys unless they have failed. The function reads its signals again.
+    /// idempotency keys unless they have failed. For a later signal, give [`keep`](Self::keep) or [`repeat`](Self::repeat).
     ///
     /// A rewind undoes nothing. If a later operation has compensated for an earlier one, outside a saga, give [`undoes`](Self::undoes).
     pub fn from(mut self, operation: &str) -> Self {
@@ -80,12 +107,14 @@ impl Resume {
     }
 
     /// Says that an operation which ran after the failure has reversed nothing, or that the function has handled its failure.
+    ///
+    /// It also keeps a signal, a time or a random number, and a `start` or `send_to` that would be sent again.
     pub fn keep(mut self, operation: &str) -> Self {
         self.kept.push(operation.to_owned());
         self
     }
 
-    /// Says that only the operations that are named in [`undoes`](Self::undoes) have reversed anything.
+    /// Says that only the operations that are named in [`undoes`](Self::undoes) have reversed anything. It keeps no signal.
     pub fn keep_all(mut self) -> Self {
         self.keeps_all = true;
         self
@@ -94,16 +123,34 @@ impl Resume {
     /// Has one operation run again **with a new idempotency key**, or as a new child, even if its effect stands.
     ///
     /// A resumed run pauses if an operation's input has changed, as it does when it follows from a result that was undone. This ends that
-    /// pause, or avoids it. Unlike the other choices, it does not apply to the operations of children.
+    /// pause, or avoids it.
+    ///
+    /// | name | effect |
+    /// |---|---|
+    /// | `paid`, or `signal:paid` if an operation has that name too | discards the signals in question, so that the function waits again |
+    /// | `paid#2` | discards the second signal of that name |
+    /// | `failed:ship` | says that this failure was not handled. It runs again as any failure does, normally with the same idempotency key |
+    /// | `parcel/label` | applies to the child `parcel`, which gets no other name of `repeat` |
     pub fn repeat(mut self, operation: &str) -> Self {
         self.repeated.push(operation.to_owned());
         self
     }
 
-    /// Changes nothing, and returns what would happen. Failed children are not asked: one that refuses pauses its parent later.
+    /// Changes nothing, and returns what would happen. [`Resumed::details`] has the plans and questions of failed children.
     pub fn dry_run(mut self) -> Self {
         self.is_dry_run = true;
         self
+    }
+
+    /// The choices for the child of this name.
+    pub(crate) fn for_child(&self, child: &str) -> Self {
+        let repeated = self.repeated.iter().filter_map(|typed| Self::within(child, typed));
+        Self { repeated: repeated.map(str::to_owned).collect(), ..self.clone() }
+    }
+
+    /// `label` for `parcel/label`, in the child `parcel`.
+    pub(crate) fn within<'a>(child: &str, typed: &'a str) -> Option<&'a str> {
+        typed.strip_prefix(child)?.strip_prefix('/')
     }
 
     pub(crate) fn has_choices(&self) -> bool {
@@ -116,6 +163,37 @@ impl Resumed {
     pub(crate) fn without_repetitions(is_changed: bool) -> Self {
         Self { is_changed, ..Self::default() }
     }
+
+    /// With its details and with field names, so that later releases can add some.
+    pub(crate) fn to_payload(&self) -> Result<Payload, Error> {
+        Payload::unlimited(&(self, &self.details), Form::Compact)
+    }
+
+    pub(crate) fn from_payload(payload: &Payload) -> Result<Self, Error> {
+        payload.decode().map(|(resumed, details)| Self { details, ..resumed })
+    }
+}
+
+impl ResumeDetails {
+    pub(crate) fn add_child(&mut self, child: &str, Resumed { repeated, details, .. }: Resumed) {
+        let add = |list: &mut Vec<String>, prefix: &str, names: Vec<String>| {
+            list.extend(names.iter().map(|name| [prefix, name].concat()));
+            list.truncate(SHOWN_MAX);
+        };
+        let scope = format!("{child}/");
+        add(&mut self.kept_signals, &scope, details.kept_signals);
+        add(&mut self.awaited_signals, &scope, details.awaited_signals);
+        add(&mut self.passed_deadlines, &scope, details.passed_deadlines);
+        add(&mut self.replaced_runs, "", details.replaced_runs);
+        add(&mut self.repeated_in_children, &scope, [repeated, details.repeated_in_children].concat());
+        let questions = details.questions.iter().map(|question| for_parent(child, question));
+        add(&mut self.questions, &format!("in `{child}`, "), questions.collect());
+    }
+}
+
+/// A question of a child, with the answers as its parent takes them.
+pub(crate) fn for_parent(child: &str, question: &str) -> String {
+    question.replace("`repeat ", &format!("`repeat {child}/"))
 }
 
 impl Distances {
@@ -142,3 +220,6 @@ impl Distances {
         self.before(note as u64).filter_map(|place| place.try_into().ok())
     }
 }
+
+/// How many names a list for the operator has.
+pub(crate) const SHOWN_MAX: usize = 32;

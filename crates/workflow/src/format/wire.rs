@@ -112,12 +112,39 @@ pub(crate) struct ChildEnded {
     pub(crate) outcome: Recorded,
 }
 
+/// Like [`Resume`], whose reply cannot grow. This one's has the details too. A leader of release 0.1.4 rejects it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ResumeInDetail {
+    pub(crate) choices: Resume,
+    /// The parent plans its own resume, and this is a dry run.
+    pub(crate) is_from_parent: bool,
+}
+
 /// A failed child cannot be resumed with its parent's choices.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ChildRefused {
     pub(crate) name: String,
     pub(crate) child: String,
     pub(crate) reason: String,
+}
+
+/// Asks a child whether it still exists. It needs version 4 of the store.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Probe {
+    /// Both are `kind/key`.
+    pub(crate) parent: String,
+    pub(crate) child: String,
+    /// The child's, in its parent's list.
+    pub(crate) number: u64,
+    /// How many running children this round may still pass.
+    pub(crate) skips_left: u32,
+}
+
+/// The status is `None` if the child has expired, or was deleted.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Probed {
+    pub(crate) probe: Probe,
+    pub(crate) status: Option<Status>,
 }
 
 /// A reminder of the server.
@@ -181,6 +208,14 @@ impl Request for Resume {
     type Reply = Result<Resumed, Error>;
 }
 
+impl Wire for ResumeInDetail {
+    const TAG: &'static str = "workflow.resume_in_detail";
+}
+
+impl Request for ResumeInDetail {
+    type Reply = Result<Payload, Error>;
+}
+
 impl Wire for IfMatching {
     const TAG: &'static str = "workflow.if_matching";
 }
@@ -215,6 +250,14 @@ impl Wire for ChildEnded {
 
 impl Wire for ChildRefused {
     const TAG: &'static str = "workflow.child_refused";
+}
+
+impl Wire for Probe {
+    const TAG: &'static str = "workflow.probe";
+}
+
+impl Wire for Probed {
+    const TAG: &'static str = "workflow.probed";
 }
 
 impl Wire for Alarm {

@@ -2,6 +2,7 @@
 
 pub(crate) mod operation;
 mod other_runs;
+mod pairing;
 mod performing;
 pub(crate) mod saga;
 pub(crate) mod scopes;
@@ -244,7 +245,9 @@ impl Workflow {
     ///
     /// The run was cancelled.
     pub async fn sleep_until(&self, name: impl Into<String>, time: SystemTime) -> Result<(), Failure> {
-        self.simple(Begin::new(name.into(), Sort::Sleep), |_| Report::SleepUntil(since_1970_ms(time))).await
+        let until_ms = since_1970_ms(time);
+        let begin = Begin { until_ms: Some(until_ms), ..Begin::new(name.into(), Sort::Sleep) };
+        self.simple(begin, |_| Report::SleepUntil(until_ms)).await
     }
 
     /// Waits for the next value of a declared signal, as [`signal`](Self::signal) describes.

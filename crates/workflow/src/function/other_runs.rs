@@ -10,7 +10,8 @@ use crate::execution::report::Report;
 use crate::format::error::Error;
 use crate::format::failure::Failure;
 use crate::format::journal::{Id, Sort, child_key};
-use crate::format::mark::Target;
+use crate::format::mark::Receiver;
+use crate::format::target::Target;
 use crate::format::wire::{Parent, RunAddr, Start, retyped};
 use crate::names::Signal;
 use crate::replay::Begin;
@@ -80,7 +81,7 @@ impl Workflow {
                     .map(|(run, input)| Report::Start(self.untyped(&run), Start::new(input, None))),
             )
         };
-        self.simple(sending(name.into(), run), act).await
+        self.simple(sending(name.into(), run, input, Receiver::Started), act).await
     }
 
     /// Sends another run a signal, as [`Run::signal_from`] does. `name` names both the operation and the signal.
@@ -112,7 +113,7 @@ impl Workflow {
                     .map(|(run, signal)| Report::Signal(self.untyped(&run), signal)),
             )
         };
-        self.simple(sending(name.clone(), run), act).await
+        self.simple(sending(name.clone(), run, value, Receiver::Signalled), act).await
     }
 
     /// Like [`send`](Self::send), for a declared signal.
@@ -144,8 +145,15 @@ impl Workflow {
     }
 }
 
-fn sending<I, O>(name: String, run: &Run<I, O>) -> Begin {
-    Begin { target: Some(Target::run(&run.full_key())), ..Begin::new(name, Sort::Send) }
+fn sending<I, O>(
+    name: String,
+    run: &Run<I, O>,
+    value: &impl Serialize,
+    receiver: fn(String) -> Receiver,
+) -> Begin {
+    // A malformed key may have any length, and fails the operation.
+    let receiver = run.address().key().map(|_| receiver(run.full_key()));
+    Begin { target: Some(Target::run(&run.full_key(), value)), receiver, ..Begin::new(name, Sort::Send) }
 }
 
 /// A message that cannot be sent fails its operation.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use durable::{Calls, Refused};
+use genserver::{JsonRequest, Tagged};
 use netkernel::{BoxFuture, host};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,8 +19,8 @@ use crate::execution::report::Report;
 use crate::format::error::Error;
 use crate::format::failure::Failure;
 use crate::format::journal::{Id, Sort};
-use crate::format::mark::Target;
 use crate::format::payload::{Payload, Recorded};
+use crate::format::target::Target;
 use crate::function::operation::Operation;
 use crate::replay::{Begin, End};
 use crate::server::Server;
@@ -63,10 +64,14 @@ impl Workflow {
         let execution = &*self.execution;
         let (store, run) = (&execution.definition.store, execution.definition.run::<Server>(&execution.key));
         let messages = store.atomically(Arc::clone(&calls)).concluded_by(&run, 0).messages();
-        let target = messages
-            .as_ref()
-            .ok()
-            .map(|messages| Target::calls(messages.iter().map(|(key, message)| (key.as_str(), message))));
+        let as_json = |message: &Tagged| {
+            let request =
+                message.is::<JsonRequest>().then(|| store.system().decode::<JsonRequest>(&message.body))?;
+            serde_json::from_str(&request.ok()?.text).ok()
+        };
+        let target = messages.as_ref().ok().map(|messages| {
+            Target::calls(messages.iter().map(|(key, message)| (key.as_str(), message)), as_json)
+        });
         let invalid = messages.err().map(Failure::permanent);
         let mail = mail.filter(|_| invalid.is_none());
         let work = move |timeout| -> Work<'_> {
@@ -150,7 +155,11 @@ impl Workflow {
     {
         let running =
             function(Self::new(Arc::clone(&self.execution)), self.read("the input", Ok(input)).await?);
-        let output = Payload::in_form(&running.await.map_err(Failure::recorded)?, self.execution.form);
+        let fail = |failure: Failure| {
+            self.execution.lock().replay.trace.fail_function(&failure);
+            failure.recorded()
+        };
+        let output = Payload::in_form(&running.await.map_err(fail)?, self.execution.form);
         Ok(self.or_pause(output, || "its result cannot be recorded".to_owned()).await)
     }
 }

@@ -1,6 +1,5 @@
 //! Compensation: work that is undone if it fails.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,17 +10,20 @@ use crate::execution::Execution;
 use crate::execution::polling::locked;
 use crate::execution::report::Report;
 use crate::execution::scope::Scope;
+use crate::format::concern::Concern;
+use crate::format::ending::Cause;
 use crate::format::failure::Failure;
 use crate::format::mark::Uses;
+use crate::format::path::Prefix;
 use crate::function::Workflow;
+use crate::function::pairing::{self, Pairing, Reversal, Subject};
 use crate::function::scopes::within;
-use crate::replay::{End, Withdrawal};
+use crate::replay::{Block, End, Member, Role, Withdrawal};
 
 impl Workflow {
     /// Begins a list of undo actions, for [`Saga::run`]. [`Saga`] has an example.
     pub fn saga(&self) -> Saga<'_> {
-        let number = self.execution.sagas.fetch_add(1, Ordering::Relaxed);
-        Saga { execution: &self.execution, number, is_running: false.into(), actions: Mutex::default() }
+        Saga { execution: &self.execution, is_running: false.into(), actions: Mutex::default() }
     }
 }
 
@@ -33,8 +35,9 @@ impl Workflow {
 /// async fn order(wf: Workflow, (): ()) -> Result<(), Failure> {
 ///     let saga = wf.saga();
 ///     saga.run(async {
-///         saga.undo(wf.step("refund", |_| provider("refund"))).reverses("charge");
-///         wf.step("charge", |_| provider("charge")).await?;
+///         let charge = wf.step("charge", |_| provider("charge"));
+///         let refund = wf.step("refund", |_| provider("refund"));
+///         saga.with_undo(charge, refund).await?;
 ///         wf.step("ship", |_| provider("ship")).await
 ///     })
 ///     .await
@@ -43,23 +46,23 @@ impl Workflow {
 #[must_use = "nothing is undone unless it is run"]
 pub struct Saga<'a> {
     execution: &'a Execution,
-    number: u64,
     is_running: AtomicBool,
     actions: Mutex<Vec<UndoAction<'a>>>,
 }
 
 struct UndoAction<'a> {
     /// Of its names.
-    prefix: String,
+    prefix: Prefix,
     future: BoxFuture<'a, Result<(), Failure>>,
-    reverses: Vec<Reversal>,
+    subject: Subject,
+    /// How many results the function had taken when it was registered.
+    round: usize,
 }
 
-struct Reversal {
-    name: String,
-    /// The latest use of the name when the action was registered, and whether the saga was running then.
-    latest: Option<Uses>,
-    was_running: bool,
+struct DueAction<'a> {
+    action: UndoAction<'a>,
+    order: (usize, String),
+    reversed: Vec<Uses>,
 }
 
 /// An action that [`Saga::undo`] has registered.
@@ -72,37 +75,70 @@ pub struct Undo<'s, 'a> {
 impl Undo<'_, '_> {
     /// Names an operation of the saga, in the current scope, whose effect the action reverses.
     ///
-    /// If a saga names it before its first use, the action covers all its uses there. Otherwise the action covers those so far.
+    /// If the name repeats, each use needs an action of its own: before a step or child, and after a call. Otherwise a resume asks
+    /// which uses were undone. [`Saga::with_undo`] has no such rule.
     ///
     /// A [resumed](crate::Run::resume) run repeats the operations that were undone, and no others. Without this, the operator has to
     /// say which those are.
     #[expect(clippy::return_self_not_must_use, clippy::must_use_candidate, reason = "it has had its effect")]
     pub fn reverses(self, name: &str) -> Self {
         let Saga { execution, is_running, actions, .. } = self.saga;
-        if let Some(action) = locked(actions).get_mut(self.place) {
-            let name = [&action.prefix, name].concat();
-            let latest = execution.lock().replay.history().last_use(&name);
-            action.reverses.push(Reversal { name, latest, was_running: is_running.load(Ordering::Relaxed) });
+        if let Some(UndoAction { prefix, subject: Subject::Named(reversals), .. }) =
+            locked(actions).get_mut(self.place)
+        {
+            let name = [prefix.as_str(), name].concat();
+            let begun = execution.lock().replay.history().uses(&name);
+            reversals.push(Reversal { name, begun, was_running: is_running.load(Ordering::Relaxed) });
         }
         self
     }
 }
 
 impl<'a> Saga<'a> {
+    /// Runs `operation`, and runs `undo` if the saga fails and `operation` may have taken effect. Either may be an `async` block.
+    ///
+    /// | `operation` | is undone |
+    /// |---|---|
+    /// | a step or child | once it has begun, even if it fails or is dropped |
+    /// | a call, a transaction, `start` or `send_to` | if it has committed, even if the function has not taken its result |
+    /// | a block | if one of its operations is. A block without effects is undone if it has succeeded |
+    ///
+    /// A [resumed](crate::Run::resume) run repeats exactly what was undone, also in a loop. [`Saga`] has an example.
+    ///
+    /// # Errors
+    ///
+    /// The failure of `operation`.
+    pub async fn with_undo<T>(
+        &self,
+        operation: impl Future<Output = Result<T, Failure>>,
+        undo: impl Future<Output = Result<(), Failure>> + Send + 'a,
+    ) -> Result<T, Failure> {
+        let block = self.execution.lock().replay.open_block(Role::Paired);
+        let place = self.register(Box::pin(undo), Subject::Block { number: block, has_succeeded: false });
+        let value = within(self.execution, |scope| scope.sagas.push(block), operation).await?;
+        if let Some(UndoAction { subject: Subject::Block { number, has_succeeded }, .. }) =
+            locked(&self.actions).get_mut(place)
+        {
+            // The saga may have ended meanwhile, and begun again.
+            *has_succeeded |= *number == block;
+        }
+        Ok(value)
+    }
+
     /// Registers an operation, or an `async` block of them, that runs only if the saga fails.
+    ///
+    /// Prefer [`with_undo`](Self::with_undo), unless the action needs the result of its operation.
     ///
     /// Register it **before a step or child**, which may take effect and still fail. Register it **after a call or transaction**,
     /// which has no effect if it fails or loses a `select!`.
     pub fn undo(&self, action: impl Future<Output = Result<(), Failure>> + Send + 'a) -> Undo<'_, 'a> {
-        let (prefix, actions) = (locked(&self.execution.scope).prefix.clone(), &mut *locked(&self.actions));
-        actions.push(UndoAction { prefix, future: Box::pin(action), reverses: Vec::new() });
-        Undo { saga: self, place: actions.len() - 1 }
+        Undo { saga: self, place: self.register(Box::pin(action), Subject::Named(Vec::new())) }
     }
 
     /// Runs `body`. If that fails, or ignores a cancellation, the undo actions run in reverse order, and cannot be cancelled.
     ///
     /// After a cancellation every operation of `body` fails. Its children end before anything is undone. If it succeeds, its actions
-    /// are dropped. A function that must be undone with it takes the `&Saga`, and calls only [`undo`](Self::undo).
+    /// are dropped. A function that must be undone with it takes the `&Saga`, and does not run it.
     ///
     /// # Errors
     ///
@@ -114,92 +150,163 @@ impl<'a> Saga<'a> {
     ///
     /// A saga that is dropped cannot undo anything, so that pauses the run too. Put a timeout inside it.
     pub async fn run<T>(&self, body: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        let execution = self.execution;
         if self.is_running.swap(true, Ordering::Relaxed) {
             let reason = "a saga is run while it is running: call only `undo` inside it, or create another";
-            return self.execution.stop(End::Paused(reason.to_owned())).await;
+            return execution.stop(End::Paused(reason.to_owned())).await;
         }
         let mut running = Running { saga: self, is_undoing: false };
-        let cancellation = || self.execution.lock().replay.seen_cancellation();
-        let (before, is_cancellable) = (cancellation(), !locked(&self.execution.scope).is_uncancellable);
-        let mut result = within(self.execution, |scope| scope.sagas.push(self.number), body).await;
-        if result.is_ok() && is_cancellable && cancellation() > before {
-            result = Err(Failure::cancelled());
-        }
-        let actions = std::mem::take(&mut *locked(&self.actions));
-        let unseen = self.execution.lock().replay.take_unseen_call(self.number);
-        let uses = self.execution.lock().replay.take_uses(self.number);
-        let Err(failure) = result else { return result };
+        let number = execution.lock().replay.open_block(Role::Body);
+        let result = self.run_body(number, body).await;
+        let mut unseen = execution.lock().replay.take_unseen_calls(number);
+        let body = execution.lock().replay.trace.close(number);
+        let (actions, undecided) = self.take_due_actions(&body.members);
+        let Err(failure) = result else {
+            execution.lock().replay.trace.complete_saga(body);
+            return result;
+        };
 
         running.is_undoing = true;
-        let problem =
-            self.unwind(actions, &uses).await.map(|next| format!("an undo action has failed: {next}"));
+        self.abandon_children(number);
+        let (undo, failed) = self.unwind(actions).await;
         running.is_undoing = false;
-        let unseen = unseen.map(|name| {
-            format!(
-                "the call `{name}` has committed while the saga did not poll it, so nothing has undone it"
-            )
-        });
-        if let Some(problem) = problem.or(unseen)
-            && self
-                .execution
-                .lock()
-                .replay
-                .pause_unless_accepted(format!("{problem}; the saga had failed with: {failure}"))
-        {
+        unseen.extend(undecided);
+        if self.pauses_for(&failed, &unseen, &failure) {
             return std::future::pending().await;
         }
-        Err(failure)
+        // A resume takes back an undo action as a whole, with the sagas inside it.
+        if locked(&execution.scope).is_undoing() {
+            return Err(failure);
+        }
+        Err(execution.lock().replay.trace.fail_saga(body, undo, failure))
     }
 
-    /// Returns the first failure of an action.
-    async fn unwind(&self, actions: Vec<UndoAction<'a>>, uses: &BTreeMap<String, Uses>) -> Option<Failure> {
-        {
-            let shared = &mut *self.execution.lock();
-            shared.replay.note_failed_saga();
-            for child in shared.replay.abandon_children(self.number) {
-                shared.reports.push_back((child, Report::Withdrawn(Withdrawal::CancelChild)));
-                self.execution.flush(shared);
+    /// A body that ignores a cancellation fails regardless.
+    async fn run_body<T>(
+        &self,
+        number: u64,
+        body: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let cancellation = || self.execution.lock().replay.binding_cancellation();
+        let before = cancellation();
+        let is_cancellable = !locked(&self.execution.scope).shields_sagas;
+        let value = within(self.execution, |scope| scope.sagas.push(number), body).await?;
+        match cancellation().filter(|place| is_cancellable && Some(*place) > before) {
+            Some(place) => Err(Failure::cancelled().caused_by(vec![Cause::Entry(place)])),
+            None => Ok(value),
+        }
+    }
+
+    /// Returns its place among the actions.
+    fn register(&self, future: BoxFuture<'a, Result<(), Failure>>, subject: Subject) -> usize {
+        let prefix = locked(&self.execution.scope).prefix.clone();
+        let round = self.execution.lock().replay.trace.round();
+        let actions = &mut *locked(&self.actions);
+        actions.push(UndoAction { prefix, future, subject, round });
+        actions.len() - 1
+    }
+
+    /// The actions that a failure must run, the earliest first. Also the name of a call whose outcome is still open.
+    fn take_due_actions(&self, body: &[Member]) -> (Vec<DueAction<'a>>, Option<String>) {
+        let actions = std::mem::take(&mut *locked(&self.actions));
+        let subjects = Vec::from_iter(actions.iter().map(|action| &action.subject));
+        let pairings = pairing::pair(&mut self.execution.lock().replay, &subjects, body);
+        let mut due = Vec::new();
+        let mut undecided = None;
+        for (action, pairing) in actions.into_iter().zip(pairings) {
+            match pairing {
+                Pairing::Needless => {}
+                Pairing::Undecided(name) => undecided = Some(name),
+                Pairing::Due { first, reversed } => {
+                    due.push(DueAction {
+                        order: first.unwrap_or((action.round, String::new())),
+                        action,
+                        reversed,
+                    });
+                }
             }
         }
-        let (mut first_failure, all) = (None, actions.iter().flat_map(|action| &action.reverses));
-        let in_advance = all.filter(|reversal| reversal.uses_so_far(uses).is_none());
-        let in_advance = BTreeSet::from_iter(in_advance.map(|reversal| reversal.name.clone()));
-        for UndoAction { prefix, future, reverses } in actions.into_iter().rev() {
-            // A name without a use may be misspelt, so the operator must decide.
-            let reversed = reverses.into_iter().map(|reversal| match in_advance.contains(&reversal.name) {
-                true => {
-                    uses.get(&reversal.name).cloned().or(reversal.latest.filter(|_| !reversal.was_running))
-                }
-                false => reversal.uses_so_far(uses),
-            });
-            let undoes = Some(reversed.collect::<Option<_>>().unwrap_or_default());
-            let undoing = Scope { prefix, is_uncancellable: true, undoes, sagas: vec![self.number] };
-            first_failure =
-                first_failure.or(within(self.execution, |scope| *scope = undoing, future).await.err());
+        due.sort_by(|one, other| one.order.cmp(&other.order));
+        (due, undecided)
+    }
+
+    fn abandon_children(&self, number: u64) {
+        let shared = &mut *self.execution.lock();
+        shared.replay.note_failed_saga();
+        for child in shared.replay.abandon_children(number) {
+            shared.reports.push_back((child, Report::Withdrawn(Withdrawal::CancelChild)));
+            self.execution.flush(shared);
         }
-        self.execution.lock().replay.take_uses(self.number);
-        first_failure
+    }
+
+    /// Returns the operations of the actions, and the texts of their failures.
+    async fn unwind(&self, actions: Vec<DueAction<'a>>) -> (Block, Vec<String>) {
+        let execution = self.execution;
+        let all = execution.lock().replay.open_block(Role::Undo);
+        let mut failed = Vec::new();
+        for DueAction { action: UndoAction { prefix, future, .. }, reversed, .. } in actions.into_iter().rev()
+        {
+            let number = execution.lock().replay.open_block(Role::Undo);
+            execution.lock().replay.trace.begin_action(number);
+            let (marked, unmarked) = if reversed.len() <= MARKED_USES_MAX {
+                (reversed, None)
+            } else {
+                (Vec::new(), Some(reversed))
+            };
+            let undoing = |scope: &mut Scope| {
+                scope.prefix = prefix;
+                scope.is_uncancellable = true;
+                scope.shields_sagas = true;
+                scope.undoes = Some(marked);
+                scope.sagas.extend([all, number]);
+            };
+            match within(execution, undoing, future).await {
+                Ok(()) => execution.lock().replay.trace.complete_action(number, unmarked),
+                Err(failure) => failed.push(failure.to_string()),
+            }
+        }
+        (execution.lock().replay.trace.close(all), failed)
+    }
+
+    /// Pauses the run if the saga has not undone everything, unless an operator has accepted that.
+    fn pauses_for(&self, failed: &[String], unseen_calls: &[String], failure: &Failure) -> bool {
+        let replay = &mut self.execution.lock().replay;
+        let reason = |problem| format!("{problem}; the saga had failed with: {failure}");
+        if !failed.is_empty() {
+            let problem = format!("an undo action has failed: {}", failed.join("; and another: "));
+            if replay.pause_unless_accepted(Concern::FailedUndo, reason(problem)) {
+                return true;
+            }
+        }
+        let Some((name, others)) = unseen_calls.split_first() else { return false };
+        let others =
+            if others.is_empty() { String::new() } else { format!(", nor `{}`", others.join("`, `")) };
+        let problem = format!(
+            "the call `{name}` has committed while the saga did not poll it, so nothing has undone it{others}"
+        );
+        replay.pause_unless_accepted(Concern::UnseenCall, reason(problem))
+    }
+
+    /// Drops the actions. Returns whether one of them had something to undo.
+    fn discard_actions(&self) -> bool {
+        if locked(&self.actions).is_empty() {
+            return false;
+        }
+        let (due, undecided) = self.take_due_actions(&[]);
+        !due.is_empty() || undecided.is_some()
     }
 
     /// At the end of an execution this changes nothing.
     fn pause_on_drop(&self, reason: &str) {
         if !std::thread::panicking() {
-            self.execution.lock().replay.pause_unless_accepted(reason.to_owned());
+            self.execution.lock().replay.pause_unless_accepted(Concern::DroppedSaga, reason.to_owned());
         }
-    }
-}
-
-impl Reversal {
-    /// Those of the saga's `uses` that had begun when the action was registered.
-    fn uses_so_far(&self, uses: &BTreeMap<String, Uses>) -> Option<Uses> {
-        let (all, until) = (uses.get(&self.name)?, self.latest.as_ref()?.until);
-        (until > all.from).then(|| Uses { until, ..all.clone() })
     }
 }
 
 impl Drop for Saga<'_> {
     fn drop(&mut self) {
-        if !locked(&self.actions).is_empty() {
+        if self.discard_actions() {
             self.pause_on_drop(
                 "a saga has undo actions that no `run` has covered: register them before or inside it",
             );
@@ -222,9 +329,11 @@ struct Running<'s, 'a> {
 impl Drop for Running<'_, '_> {
     fn drop(&mut self) {
         self.saga.is_running.store(false, Ordering::Relaxed);
-        let actions = std::mem::take(&mut *locked(&self.saga.actions));
-        if self.is_undoing || !actions.is_empty() {
+        if self.saga.discard_actions() || self.is_undoing {
             self.saga.pause_on_drop("a saga was dropped before it could undo its work: put the timeout, `select!` or `try_join!` inside it");
         }
     }
 }
+
+/// Each operation of an action has them in its mark, and a run's state may hold a thousand marks.
+const MARKED_USES_MAX: usize = 8;

@@ -21,10 +21,12 @@ mod cursor;
 mod difference;
 mod guard;
 mod history;
+mod maps;
 mod resumed;
 mod rules;
 #[cfg(test)]
 mod tests;
+mod trace;
 mod wait;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -34,13 +36,18 @@ use self::cursor::Cursor;
 use self::difference::Difference;
 use self::guard::Guard;
 pub(crate) use self::history::{History, UNREAD_BYTES_MAX};
+use self::maps::Maps;
+use self::resumed::Displaced;
 use self::rules::{Rule, Rules};
+use self::trace::Trace;
+pub(crate) use self::trace::{Block, Member, Role};
 pub(crate) use self::wait::{Begin, Decision, Fit, WAITS_MAX, Withdrawal};
 use self::wait::{Stage, Wait};
+use crate::format::concern::Concern;
 use crate::format::failure::Failure;
 use crate::format::features::Features;
 use crate::format::journal::{Entry, Id, Sort};
-use crate::format::mark::{Note, Uses};
+use crate::format::mark::Note;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::Pending;
 use crate::format::policy::Policy;
@@ -52,6 +59,9 @@ pub(crate) struct Replay {
     setup: Setup,
     history: History,
     waits: BTreeMap<String, Wait>,
+    maps: Maps,
+    /// The function has taken a result, or the number of a map, since its streams were last woken.
+    has_advanced: bool,
     /// When the latest result that the function has seen was recorded.
     clock_ms: u64,
     cursor: Cursor,
@@ -67,13 +77,13 @@ pub(crate) struct Replay {
     cancellation: usize,
     /// The children that the function has dropped, and that the server has yet to cancel.
     dropped_children: usize,
-    /// By the number of a saga, as [`take_unseen_call`](Self::take_unseen_call) describes.
-    unseen_calls: BTreeMap<u64, String>,
-    /// Likewise for [`take_uses`](Self::take_uses).
-    saga_uses: BTreeMap<u64, BTreeMap<String, Uses>>,
+    /// By the number of a saga, as [`take_unseen_calls`](Self::take_unseen_calls) describes.
+    unseen_calls: BTreeMap<u64, Vec<String>>,
+    pub(crate) trace: Trace,
     /// For the server to record, each with the place that it refers to.
     notes: VecDeque<(Entry, usize)>,
     guard: Guard,
+    displaced: Displaced,
     rules: Rules,
 }
 
@@ -88,7 +98,8 @@ pub(crate) struct Setup {
     pub(crate) unseen: usize,
     /// A build that had reached all recorded failures has got to this place. So what was inserted before it has bypassed none.
     pub(crate) reconciled: Option<usize>,
-    /// The signals that earlier executions were waiting for. The journal has no trace of those waits.
+    /// The signals that earlier executions were waiting for, and the operations that a termination has abandoned. The journal has
+    /// no trace of those.
     pub(crate) waits: BTreeMap<String, Pending>,
 }
 
@@ -110,7 +121,7 @@ enum Phase {
 /// What happens when the function has come to rest.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Rest {
-    /// New operations are asked for their numbers, or one operation has got its result.
+    /// Operations or a map are woken, mostly for their numbers, or one operation has got its result.
     Woken,
     /// No result is left, so operations may be [allowed](Replay::allow) to run.
     Settled,
@@ -134,6 +145,7 @@ impl Replay {
     pub(crate) fn of(entries: Vec<Entry>, setup: Setup, diverged: Option<String>) -> Self {
         let mut replay = Self { setup, guard: Guard::new(diverged), ..Self::default() };
         entries.into_iter().for_each(|entry| replay.push(entry));
+        replay.displaced = Displaced::of(&replay);
         replay
     }
 
@@ -254,9 +266,9 @@ impl Replay {
         self.history.result(&id.name, id.nth).is_some()
     }
 
-    /// The build that has diverged, whether an operator may accept the pause, and whether the choices of a resume may end it.
-    pub(crate) fn verdict(&self) -> (Option<&String>, bool, bool) {
-        (self.guard.diverged.as_ref(), self.guard.is_acceptable, self.guard.awaits_choices)
+    /// The build that has diverged, what an operator may accept, and whether the choices of a resume may end the pause.
+    pub(crate) fn verdict(&self) -> (Option<&String>, Option<&Concern>, bool) {
+        (self.guard.diverged.as_ref(), self.guard.concern.as_ref(), self.guard.awaits_choices)
     }
 
     /// Whether the server must take a turn for a note or a warning.
@@ -287,7 +299,7 @@ impl Replay {
             Phase::Deposed => return Rest::Held,
             Phase::Replaying | Phase::Overdue | Phase::Settled => {}
         }
-        if self.ask_new_operations() {
+        if self.ask_new_operations() || self.maps.ask_next() || self.wake_streams() {
             return Rest::Woken;
         }
         if self.committed < self.held_until {
@@ -332,6 +344,20 @@ impl Replay {
                 Stage::Done(_) if self.rules.keep(Rule::OneResultAtATime) => wait.stage = Stage::Unwatched,
                 _ => {}
             }
+        }
+        is_any
+    }
+
+    /// The function may have stopped polling a stream. That stream would remember the wake of an attempt, which a replay lacks, and
+    /// later poll once more. So its operations are woken in every execution. Returns whether there is one.
+    fn wake_streams(&mut self) -> bool {
+        if !std::mem::take(&mut self.has_advanced) || !self.setup.policy.wakes_streams {
+            return false;
+        }
+        let mut is_any = false;
+        for wait in self.waits.values_mut().filter(|wait| wait.is_in_stream && wait.is_open()) {
+            wait.wake_as(wait.stage);
+            is_any = true;
         }
         is_any
     }
@@ -424,6 +450,14 @@ impl Replay {
         self.waits.values().filter(|wait| wait.is_open()).map(|wait| &wait.id)
     }
 
+    /// Those of them whose attempts have begun.
+    pub(crate) fn running(&self) -> impl Iterator<Item = &Id> {
+        self.waits
+            .values()
+            .filter(|wait| matches!(wait.stage, Stage::Running | Stage::Reported))
+            .map(|wait| &wait.id)
+    }
+
     pub(crate) fn is_cancelled(&self) -> bool {
         self.is_cancelled
     }
@@ -431,6 +465,12 @@ impl Replay {
     /// The place of the latest cancellation that the function has seen, unless the run was cancelled again since.
     pub(crate) fn seen_cancellation(&self) -> Option<usize> {
         Some(self.cancellation).filter(|place| *place > self.history.cancelled_again())
+    }
+
+    /// Likewise, but also one that a resume has kept. A saga that was undoing its work for it must go on with that.
+    pub(crate) fn binding_cancellation(&self) -> Option<usize> {
+        let is_kept = self.cancellation > 0 && self.history.is_before_resume(self.cancellation);
+        self.seen_cancellation().or(is_kept.then_some(self.cancellation))
     }
 
     /// The operations that must fail because the run is cancelled, in the order of their names. That happens again if a deploy has
@@ -445,7 +485,7 @@ impl Replay {
         let ids = waits.map(|wait| &wait.id).filter(|id| is_first || (id.policy.cancellation_stays && stays));
         let must_end_itself = |stored: &Pending| stored.is_cancelling() || stored.is_sent();
         // An acceptance ends the checks, and the function may still be on its way to the recorded operations.
-        let is_spared = |id| self.precedes_unreached(id, self.history.beginning());
+        let is_spared = |id| self.precedes_unreached(id, self.history.input());
         ids.filter(|id| !is_spared(id) && !self.stored(id).is_some_and(must_end_itself)).cloned().collect()
     }
 
@@ -461,8 +501,9 @@ impl Replay {
         {
             return false;
         }
-        let later = self.history.entries().iter().skip(self.cursor.frontier.max(ignored) + 1);
-        let mut later = later.take_while(|entry| !entry.is_cancellation());
+        let later = self.history.entries().iter().enumerate().skip(self.cursor.frontier.max(ignored) + 1);
+        let later = later.filter(|(place, entry)| !self.history.is_displaced(Some(*place), entry.began_ms));
+        let mut later = later.map(|(_, entry)| entry).take_while(|entry| !entry.is_cancellation());
         let mut children =
             self.pending.iter().filter(|(_, pending)| pending.child.is_some() && !pending.mark.is_accepted);
         later.any(|entry| {

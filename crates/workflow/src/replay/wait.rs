@@ -6,22 +6,31 @@ use std::task::{Poll, Waker};
 use super::rules::Rule;
 use super::{End, Replay};
 use crate::format::journal::{Entry, Id, Past, Sort, check_name};
-use crate::format::mark::{Mark, Target, Uses};
+use crate::format::mark::{Mark, Receiver, Uses};
+use crate::format::path::Lengths;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::Pending;
+use crate::format::target::Target;
 
 /// An operation at its first poll.
 pub(crate) struct Begin {
     pub(crate) name: String,
+    pub(crate) path: Lengths,
+    /// A combinator such as `buffered` polls it only after it was woken.
+    pub(crate) is_in_stream: bool,
     pub(crate) sort: Sort,
     pub(crate) is_cancellable: bool,
     /// Each attempt asks a queue for a permit first.
     pub(crate) needs_permit: bool,
-    /// The numbers of the sagas that it is in.
+    /// The numbers of the blocks of sagas that it is in, the innermost last.
     pub(crate) sagas: Vec<u64>,
     pub(crate) target: Option<Target>,
     /// For an operation of an undo action.
     pub(crate) undoes: Option<Vec<Uses>>,
+    /// For a sleep until a time.
+    pub(crate) until_ms: Option<u64>,
+    /// For a message to another run.
+    pub(crate) receiver: Option<Receiver>,
     /// For a wait.
     pub(crate) fit: Option<Fit>,
 }
@@ -33,6 +42,7 @@ pub(super) struct Wait {
     pub(super) id: Id,
     pub(super) stage: Stage,
     pub(super) is_cancellable: bool,
+    pub(super) is_in_stream: bool,
     needs_permit: bool,
     pub(super) waker: Option<Waker>,
     fit: Option<Fit>,
@@ -83,12 +93,16 @@ impl Begin {
     pub(crate) fn new(name: String, sort: Sort) -> Self {
         Self {
             name,
+            path: Lengths::default(),
+            is_in_stream: false,
             sort,
             is_cancellable: sort != Sort::Value,
             needs_permit: false,
             sagas: Vec::new(),
             target: None,
             undoes: None,
+            until_ms: None,
+            receiver: None,
             fit: None,
         }
     }
@@ -97,7 +111,20 @@ impl Begin {
 impl Replay {
     /// Registers an operation at its first poll. The error is why the run must pause.
     pub(crate) fn begin(&mut self, begin: Begin) -> Result<(), String> {
-        let Begin { name, sort, is_cancellable, needs_permit, sagas, target, undoes, fit } = begin;
+        let Begin {
+            name,
+            path,
+            is_in_stream,
+            sort,
+            is_cancellable,
+            needs_permit,
+            sagas,
+            target,
+            undoes,
+            until_ms,
+            receiver,
+            fit,
+        } = begin;
         check_name(&name).map_err(|reason| format!("an operation cannot begin: {reason}"))?;
         if self.waits.contains_key(&name) {
             let remedy = if sort == Sort::Wait {
@@ -113,12 +140,22 @@ impl Replay {
             ));
         }
         let (build, after_failures) = (Some(self.setup.build.clone()), self.cursor.after_failures());
+        let records_facts = self.setup.policy.records_facts;
+        let path = (records_facts && name.contains('/')).then_some(path);
+        let target = if records_facts { target } else { target.map(Target::for_older_journal) };
         let id = Id {
             name: name.clone(),
             nth: u64::MAX,
             sort,
             began_ms: self.clock_ms.max(self.history.last_resume().map_or(0, |(at_ms, _)| at_ms)),
-            mark: Mark { build, target, after_failures, undoes, ..Mark::default() },
+            mark: Mark {
+                build,
+                target,
+                path,
+                after_failures,
+                undoes,
+                ..self.resume_facts(until_ms, receiver)
+            },
             policy: if sagas.is_empty() { self.setup.policy } else { self.setup.policy.in_saga() },
             past: Past { is_inherited: sort == Sort::Step && !self.guard.has_caught_up, ..Past::default() },
         };
@@ -126,6 +163,7 @@ impl Replay {
         let wait = Wait {
             id,
             stage: Stage::New,
+            is_in_stream,
             is_cancellable,
             needs_permit,
             waker: None,
@@ -141,22 +179,31 @@ impl Replay {
         Ok(())
     }
 
+    /// The part of a new mark that only a resume reads.
+    fn resume_facts(&self, until_ms: Option<u64>, receiver: Option<Receiver>) -> Mark {
+        if !self.setup.features.resume_facts {
+            return Mark::default();
+        }
+        let taken = self.cursor.latest;
+        let unread = self.history.signals().next().map(|(place, _)| place).filter(|place| *place < taken);
+        Mark { taken: Some(taken), unread, until_ms, receiver, ..Mark::default() }
+    }
+
     fn number(&mut self, name: &str) {
         let wait = self.waits.get_mut(name).expect("it has begun");
         wait.id.nth = self.history.number(name);
         wait.id.past =
             Past { is_inherited: wait.id.past.is_inherited, ..self.history.past(name, wait.id.nth) };
         wait.stage = Stage::Undecided;
-        for saga in wait.sagas.iter().filter(|_| wait.id.sort.is_effect()) {
-            let first = || Uses { name: name.to_owned(), from: wait.id.nth, until: 0 };
-            self.saga_uses.entry(*saga).or_default().entry(name.to_owned()).or_insert_with(first).until =
-                wait.id.nth + 1;
-        }
+        self.trace.begin(&wait.id, &wait.sagas);
         // If it is cancelled, it must not look like a wait that this build has inserted.
-        if let Some(earlier) = self.setup.waits.get(name).filter(|earlier| earlier.is(&wait.id)) {
+        if let Some(earlier) =
+            self.setup.waits.get(name).filter(|earlier| earlier.sort == Sort::Wait && earlier.is(&wait.id))
+        {
             wait.id.mark = earlier.mark.clone();
         }
         let id = wait.id.clone();
+        self.displaced.reach(&id);
         self.check_target(&id);
     }
 
@@ -177,6 +224,7 @@ impl Replay {
             }
             Stage::Done(place) => {
                 wait.stage = Stage::Taken;
+                self.has_advanced = true;
                 let (sort, begun_after) = (wait.id.sort, wait.begun_after);
                 return self.take(sort, place, begun_after).map(Decision::Done);
             }
@@ -212,11 +260,13 @@ impl Replay {
             self.cancellation = self.cancellation.max(place);
         }
         self.clock_ms = self.clock_ms.max(entry.ended_ms);
-        let result = entry.result.clone();
+        self.trace.take(place, entry);
+        let result = entry.result.clone().map_err(|failure| self.trace.blame_last_result(failure));
         if entry.sort == Sort::Signal {
             assert_eq!(self.history.signal(&entry.name), Some(place), "signals are read in order");
             self.history.remove_signal(place);
         }
+        self.track_repetition(place);
         Poll::Ready(result)
     }
 
@@ -246,8 +296,14 @@ impl Replay {
         if is_unwinding || self.end().is_some() {
             return None;
         }
-        if wait.stage != Stage::Taken && !wait.sagas.is_empty() && self.has_committed(&wait.id) {
-            self.unseen_calls.extend(wait.sagas.iter().map(|saga| (*saga, name.to_owned())));
+        if !matches!(wait.stage, Stage::New | Stage::Asked | Stage::Shelved | Stage::Taken) {
+            self.trace.drop_operation(&wait.id, self.history.entries());
+        }
+        let lacks_undo = !wait.sagas.is_empty() && !self.trace.is_paired(&wait.sagas);
+        if wait.stage != Stage::Taken && lacks_undo && self.has_committed(&wait.id) {
+            for saga in &wait.sagas {
+                self.unseen_calls.entry(*saga).or_default().push(name.to_owned());
+            }
         }
         if !self.is_under_way(&wait) {
             return None;
@@ -288,11 +344,6 @@ impl Replay {
         self.waits.len() == 1
     }
 
-    /// By name, the effects that the body of a saga has begun.
-    pub(crate) fn take_uses(&mut self, saga: u64) -> BTreeMap<String, Uses> {
-        self.saga_uses.remove(&saga).unwrap_or_default()
-    }
-
     /// The children of a failed saga that the function still keeps. The server must cancel them as if they were dropped.
     pub(crate) fn abandon_children(&mut self, saga: u64) -> Vec<Id> {
         let children =
@@ -302,9 +353,9 @@ impl Replay {
         ids
     }
 
-    /// The name of a call that has committed while the body of this saga did not poll it, and that was then dropped.
-    pub(crate) fn take_unseen_call(&mut self, saga: u64) -> Option<String> {
-        self.unseen_calls.remove(&saga)
+    /// The names of the calls that have committed while the body of this saga did not poll them, and that were then dropped.
+    pub(crate) fn take_unseen_calls(&mut self, saga: u64) -> Vec<String> {
+        self.unseen_calls.remove(&saga).unwrap_or_default()
     }
 
     /// The server has cancelled a child that the function has dropped, or has found that it has ended.

@@ -27,6 +27,7 @@ impl Server {
         let seen = self.journal.len();
         if self.change(cx, |mut turn| turn.child_ended(ended)) {
             self.wake(seen, cx).await;
+            self.yield_if_idle(cx);
             self.release_held_resume(cx).await;
         }
     }
@@ -55,7 +56,10 @@ impl Turn<'_> {
                 children.keep_last(CHILDREN_MAX);
             }
             origin.permits = self.run.permits();
-            origin.resume = self.choices().filter(|_| id.past.has_failed_child);
+            origin.resume = self
+                .choices()
+                .filter(|_| id.past.has_failed_child)
+                .map(|choices| choices.for_child(&id.name));
         } else {
             self.record(id, Ok(Payload::unit()));
         }

@@ -15,7 +15,7 @@ use crate::format::features::Features;
 use crate::format::journal::{Entry, Nonce};
 use crate::format::payload::{self, Payload, Recorded};
 use crate::format::pending::Pending;
-use crate::format::policy::Mode;
+use crate::format::policy::{Edition, Mode};
 use crate::format::summary::{Status, Warning};
 use crate::format::wire::Alarm;
 use crate::replay::{Replay, Setup};
@@ -41,6 +41,7 @@ impl Server {
         self.checks.reconciled = None;
         self.checks.waits.clear();
         self.checks.mode = Mode::new(Features::of(cx), definition(cx).is_strict);
+        self.checks.edition = Edition::new(Features::of(cx));
         self.journal.keep_last(kept as u64);
         self.extras.large = super::Large::default();
         self.extras.resumed.clear();
@@ -81,9 +82,10 @@ impl Server {
     }
 
     fn execute(&mut self, entries: Vec<Entry>, unseen: usize, cx: &mut Cx<Self>) {
-        if cx.is_read_only() || !self.is_admitted(cx) {
+        if cx.is_read_only() {
             return;
         }
+        let Some(unseen) = self.admit(unseen, cx) else { return };
         let (definition, key) = (definition(cx), cx.key().to_owned());
         let features = Features::of(cx);
         let mut waits = self.checks.waits.clone();
@@ -171,9 +173,11 @@ impl Server {
         self.stop_function(cx);
         self.phase.transition(phase);
         cx.cancel_reminder(LOST);
+        self.yield_if_idle(cx);
     }
 
     pub(super) fn pause(&mut self, reason: &str, until: Until, cx: &mut Cx<Self>) {
+        self.withdraw_calls(cx);
         self.change(cx, |turn| {
             turn.run.pending.values_mut().for_each(|pending| pending.attempts.ticket = None);
         });
@@ -185,6 +189,7 @@ impl Server {
     pub(super) fn end(&mut self, outcome: Recorded, cx: &mut Cx<Self>) {
         let (definition, at_ms) = (definition(cx), now_ms(cx));
         let status = outcome.as_ref().map_or_else(Failure::status, |_| Status::Completed);
+        self.store_ending(status, cx);
         // Their outcomes are still to come, and a resume needs them.
         let keeps_open = status == Status::Terminated && Features::of(cx).resumes;
         let is_open = |pending: &Pending| pending.child.is_some() || pending.is_sent();
@@ -192,6 +197,8 @@ impl Server {
             turn.abandon_unless(|pending| keeps_open && is_open(pending));
             turn.run.extras.admission = None;
         });
+        self.extras.readmission = super::Readmission::default();
+        self.extras.line = None;
         if self.extras.timetable.take().is_none() {
             self.watch_failure_rate(&outcome, cx);
         }

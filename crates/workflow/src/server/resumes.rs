@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use durable::DurableCx;
-use genserver::Cx;
+use genserver::{Cx, Outcome, ReplyTo};
 
+use super::plans::{child_question, refusal};
 use super::{
-    Checks, PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, notify_parent, now_ms, own_key, typed,
+    PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, notify_parent, now_ms, own_key, typed,
 };
 use crate::format::error::Error;
 use crate::format::failure::Failure;
@@ -15,12 +16,37 @@ use crate::format::journal::Entry;
 use crate::format::mark::Note;
 use crate::format::payload::Payload;
 use crate::format::rewind::{Resume, Resumed, Rewind};
-use crate::format::summary::Status;
 use crate::format::wire::{ChildEnded, ChildRefused, Parent};
-use crate::replay::{Replay, Setup};
-use crate::resume;
+
+pub(super) type HeldResume = (Resume, ResumeReply);
+
+pub(super) enum ResumeReply {
+    Plain(ReplyTo<Result<Resumed, Error>>),
+    Detailed(ReplyTo<Result<Payload, Error>>),
+}
 
 impl Server {
+    /// The caller waits until the children of a terminated run have ended.
+    pub(super) async fn resume_or_hold(
+        &mut self,
+        choices: Resume,
+        reply: ResumeReply,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        if self.awaits_children() {
+            self.check_children(cx);
+            if let Some(earlier) = self.held_resume.replace(Box::new((choices, reply))) {
+                earlier.1.send(Err(Error::invalid("a later resume has taken its place")));
+            }
+            return Outcome::Continue;
+        }
+        let resumed = self.resume(&choices, cx).await;
+        if resumed.is_err() {
+            cx.keep_idempotency_key_unused();
+        }
+        reply.send(resumed)
+    }
+
     pub(super) async fn resume(&mut self, choices: &Resume, cx: &mut Cx<Self>) -> Result<Resumed, Error> {
         let is_changed = match (&self.phase, &self.parent) {
             (Phase::Absent, _) => return Err(Error::NotFound),
@@ -69,7 +95,9 @@ impl Server {
         } else if self.awaits_children() {
             return Err(refusal("its children have not ended yet, so try again in a moment"));
         }
-        let (rewind, resumed) = self.plan(choices).await?;
+        self.check_pause_is_kept(choices, cx).map_err(refusal)?;
+        self.check_overlap(cx).await?;
+        let (rewind, resumed) = self.plan(choices, cx).await?;
         if choices.is_dry_run {
             return Ok(resumed);
         }
@@ -78,35 +106,26 @@ impl Server {
             (None, Phase::Ended { outcome: Err(failure), .. }) => format!("after: {failure}"),
             (None, _) => unreachable!("only a failure is resumed"),
         };
-        self.note_resume(rewind, &text, cx);
+        self.note_resume(rewind, &text, cx).await;
         cx.cancel_reminder(TIMER);
-        self.notify_schedule(Status::Running, cx);
-        if let Some(input) = self.first_input().await {
-            self.ask_for_admission(&input, cx);
-        }
+        self.ask_for_readmission(cx).await;
         self.replay(cx).await;
         Ok(resumed)
     }
 
     /// Its last resume has led to the pause.
     async fn resume_paused(&mut self, choices: &Resume, cx: &mut Cx<Self>) -> Result<Resumed, Error> {
-        let (rewind, resumed) = self.plan(choices).await?;
+        let (rewind, resumed) = self.plan(choices, cx).await?;
         if !choices.is_dry_run {
-            self.note_resume(rewind, "with further choices", cx);
+            self.note_resume(rewind, "with further choices", cx).await;
             cx.cancel_reminder(PAUSED_REMINDER);
             self.replay(cx).await;
         }
         Ok(resumed)
     }
 
-    async fn plan(&mut self, choices: &Resume) -> Result<(Rewind, Resumed), Error> {
-        let journal = Replay::of(self.entries().await, Setup::default(), None);
-        let end =
-            if let Phase::Ended { at_ms, outcome } = &self.phase { Some((outcome, *at_ms)) } else { None };
-        resume::plan(journal.history(), end, choices).map_err(|reason| refusal(&reason))
-    }
-
-    fn note_resume(&mut self, rewind: Rewind, text: &str, cx: &mut Cx<Self>) {
+    async fn note_resume(&mut self, rewind: Rewind, text: &str, cx: &mut Cx<Self>) {
+        self.discard_progress(&rewind, cx).await;
         let result = Payload::of(text).map_err(Failure::from);
         let mut note =
             Entry::note(Note::Resumed, "resumed".to_owned(), result, &definition(cx).build, now_ms(cx));
@@ -115,7 +134,8 @@ impl Server {
             self.extras.resumed.remove(0);
         }
         self.extras.resumed.push(self.journal.push(note));
-        self.checks = Checks { mode: self.checks.mode, ..Checks::default() };
+        self.clear_findings();
+        self.checks.ending = None;
         self.losses = 0;
         self.phase.transition(Phase::Waiting(BTreeMap::new()));
         definition(cx).statistics.series("resume").end(None, None);
@@ -123,18 +143,29 @@ impl Server {
 
     /// Its parent was resumed, and waits for it again.
     pub(super) async fn resume_child(&mut self, choices: &Resume, parent: &Parent, cx: &mut Cx<Self>) {
-        let reason = match &self.phase {
-            // A new run would repeat its effects.
-            Phase::Absent => "it no longer exists".to_owned(),
-            Phase::Ended { outcome: outcome @ Ok(_), .. } => return notify_parent(parent, outcome, cx),
-            Phase::Ended { .. } => match self.resume_ended(choices, cx).await {
-                Ok(_) => return,
-                Err(error) => error.to_string(),
-            },
-            _ => return,
+        if let Phase::Ended { outcome: outcome @ Ok(_), .. } = &self.phase {
+            return notify_parent(parent, outcome, cx);
+        }
+        let reason = match self.resume_as_child(choices, cx).await {
+            Ok(_) => return,
+            Err(Error::Invalid { reason }) => reason,
+            Err(error) => error.to_string(),
         };
         let child = own_key(cx);
         cx.send_unlimited(&typed(&parent.run, cx), ChildRefused { name: parent.name.clone(), child, reason });
+    }
+
+    pub(super) async fn resume_as_child(
+        &mut self,
+        choices: &Resume,
+        cx: &mut Cx<Self>,
+    ) -> Result<Resumed, Error> {
+        match &self.phase {
+            // A new run would repeat its effects.
+            Phase::Absent => Err(Error::invalid("it no longer exists")),
+            Phase::Ended { outcome: Err(_), .. } => self.resume_ended(choices, cx).await,
+            _ => Ok(Resumed::without_repetitions(false)),
+        }
     }
 
     /// If the function got this as a failure, it would undo what the resume has just repeated.
@@ -154,16 +185,26 @@ impl Server {
         self.change(cx, |mut turn| turn.close(&id, false));
         if !matches!(self.phase, Phase::Paused { .. }) {
             self.checks.awaits_choices = true;
-            let reason = format!(
-                "the child `{name}` was not resumed: {reason}; resume this run with the choices for it, or with `repeat {name}` for a new child"
-            );
+            let reason = child_question(&name, &reason);
             self.pause(&reason, Until::OtherThan(definition(cx).process), cx);
         }
     }
 }
 
-fn refusal(reason: &str) -> Error {
-    Error::invalid(format_args!("the run cannot be resumed: {reason}"))
+impl ResumeReply {
+    fn is_cancelled(&self) -> bool {
+        match self {
+            Self::Plain(reply) => reply.is_cancelled(),
+            Self::Detailed(reply) => reply.is_cancelled(),
+        }
+    }
+
+    fn send(self, resumed: Result<Resumed, Error>) -> Outcome {
+        match self {
+            Self::Plain(reply) => reply.send(resumed),
+            Self::Detailed(reply) => reply.send(resumed.and_then(|resumed| resumed.to_payload())),
+        }
+    }
 }
 
 const RESUMES_SHOWN: usize = 16;

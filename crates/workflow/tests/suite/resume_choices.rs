@@ -135,7 +135,7 @@ fn the_operator_names_the_use_that_was_undone_in_a_loop() {
     for (slow, reversed, expected) in [
         (1, "charge#2", "charge charge' refund charge''"),
         (2, "charge#3", "charge charge' charge'' refund charge'''"),
-        (2, "charge#*", "charge charge' charge'' refund charge''' charge'''' charge''"),
+        (2, "charge#*", "charge charge' charge'' refund charge''' charge'''' charge'''''"),
     ] {
         on_strict(looping, defaults, move |site, ran| async move {
             site.fail(&ran, "nothing", slow).await;
@@ -152,7 +152,7 @@ fn the_operator_names_the_use_that_was_undone_in_a_loop() {
 }
 
 #[test]
-fn an_undo_action_that_follows_its_step_does_not_cover_the_next_use() {
+fn an_undo_action_between_two_uses_of_a_step_may_belong_to_either() {
     async fn instalments(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         let saga = wf.saga();
         let body = async {
@@ -174,7 +174,8 @@ fn an_undo_action_that_follows_its_step_does_not_cover_the_next_use() {
     }
     on_strict(instalments, defaults, async |site, ran| {
         site.fail(&ran, "nothing", 0).await;
-        site.resume("a", Resume::new()).await?;
+        assert_refused(site.resume("a", Resume::new()).await, "some use of `charge`");
+        site.resume("a", Resume::new().undoes("refund", "charge#1")).await?;
         site.result("a").await?;
         assert_eq!(effects(&ran), "charge charge' refund charge'' charge'");
         Ok(())

@@ -60,8 +60,7 @@ fn all_failed_items_are_resumed_at_once() {
 }
 
 #[test]
-fn a_function_that_passes_a_kept_undo_action_is_paused() {
-    /// Nothing tells a resume that these scopes belong together.
+fn sagas_that_have_failed_side_by_side_are_resumed_at_once() {
     async fn joined(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         let items = (0..3).map(|index| wf.scope(index, item(&wf, &ran, index, 2)));
         join_all(Vec::from_iter(items)).await.into_iter().collect::<Result<(), _>>().map(|()| String::new())
@@ -69,10 +68,26 @@ fn a_function_that_passes_a_kept_undo_action_is_paused() {
     on_strict(joined, defaults, async |site, ran| {
         site.fail(&ran, "ship", 0).await;
         site.resume("a", Resume::new()).await?;
-        assert_paused(&site.after(5, "a").await, "goes on with `0/charge0`, which `0/refund0` has undone");
-        site.resume("a", Resume::new().repeat("charge0").repeat("charge1")).await?;
         site.result("a").await?;
         assert_each_is_charged_once_more(&ran);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_function_that_passes_a_kept_undo_action_is_paused() {
+    async fn tolerant(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let _optional = item(&wf, &ran, 0, 2).await;
+        act(&wf, &ran, "ship").await.map(|()| String::new())
+    }
+    on_strict(tolerant, defaults, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        site.switch_to(declared(&ran, tolerant, |kind| kind.build_id("fixed"))).await;
+        site.resume("a", Resume::new()).await?;
+        assert_paused(&site.after(5, "a").await, "goes on with `charge0`, which `refund0` has undone");
+        site.resume("a", Resume::new().repeat("charge0")).await?;
+        site.result("a").await?;
+        assert_eq!(effects(&ran), "charge0 refund0 ship charge0' ship");
         Ok(())
     });
 }

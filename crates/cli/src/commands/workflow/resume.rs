@@ -17,13 +17,13 @@ pub(crate) struct Choices {
     /// A compensation has reversed an operation, which then runs again with a new idempotency key
     #[arg(long, value_name = "COMPENSATION=OPERATION", value_parser = undoing)]
     undoes: Vec<(String, String)>,
-    /// This operation ran after the failure, and has reversed nothing; or the function has handled its failure
+    /// This operation ran after the failure, and has reversed nothing; or the function has handled its failure. Also keeps a signal
     #[arg(long, value_name = "OPERATION")]
     keep: Vec<String>,
     /// Only the operations that --undoes names have reversed anything
     #[arg(long)]
     keep_all: bool,
-    /// Run this operation again with a new idempotency key, even if its effect stands
+    /// Run this operation again with a new idempotency key, even if its effect stands; or wait for this signal again
     #[arg(long, value_name = "OPERATION")]
     repeat: Vec<String>,
 }
@@ -62,11 +62,19 @@ pub(crate) fn outcome(command: &control::ResumeRun, resumed: RunResumed) -> Resu
     let RunResumed { repeated, renewed, count: operations, .. } = resumed;
     let names = |names: &[String]| Vec::from_iter(names.iter().map(|name| format!("`{name}`"))).join(", ");
     let more = operations.saturating_sub(repeated.len() as u64);
+    let part =
+        |title: &str, list: &[String]| (!list.is_empty()).then(|| format!("; {title}: {}", names(list)));
     let says = [
         Some(format!("{} {run}", if dry_run { "would resume" } else { "resumed" })),
-        (!repeated.is_empty()).then(|| format!("; to run again: {}", names(&repeated))),
+        part("to run again", &repeated),
         (more > 0).then(|| format!(" and {} more", count(more))),
-        (!renewed.is_empty()).then(|| format!("; with new idempotency keys: {}", names(&renewed))),
+        part("with new idempotency keys", &renewed),
+        part("signals kept", &resumed.kept_signals),
+        part("signals awaited again", &resumed.awaited_signals),
+        part("deadlines that have passed", &resumed.passed_deadlines),
+        part("runs to delete and start again", &resumed.replaced_runs),
+        part("to run again in children", &resumed.repeated_in_children),
+        resumed.questions.first().map(|question| format!("; expect a pause: {question}")),
     ];
     Ok(Resumed {
         changed: !dry_run,
@@ -74,6 +82,12 @@ pub(crate) fn outcome(command: &control::ResumeRun, resumed: RunResumed) -> Resu
         repeated,
         renewed,
         operations,
+        kept_signals: resumed.kept_signals,
+        awaited_signals: resumed.awaited_signals,
+        passed_deadlines: resumed.passed_deadlines,
+        replaced_runs: resumed.replaced_runs,
+        repeated_in_children: resumed.repeated_in_children,
+        questions: resumed.questions,
     })
 }
 

@@ -1,0 +1,237 @@
+//! Follows the function through its sagas, races and failures. Sagas read that to pair their undo actions, and it ends as an [`Ending`].
+//!
+//! Each replay builds it anew, so nothing is stored while the run goes on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Replay;
+use crate::format::ending::{Action, Cause, Dropped, EndedSaga, Ending, Places, UNRECORDED};
+use crate::format::failure::Failure;
+use crate::format::journal::{Entry, Id, Sort};
+use crate::format::mark::Uses;
+
+#[derive(Default)]
+pub(crate) struct Trace {
+    /// How many results the function has taken. Unlike a place, this also orders the results that a resume has kept.
+    round: usize,
+    /// The place of the last of them.
+    last: usize,
+    /// The last round in which an operation or a saga has failed, or an operation was dropped.
+    failed_round: usize,
+    blocks: BTreeMap<u64, Block>,
+    opened: u64,
+    /// The failures that the function has got, and may yet wrap in others.
+    failures: Vec<Failure>,
+    causes: Vec<Cause>,
+    held: Vec<Cause>,
+    /// Each with the operations of its undo actions, and its causes.
+    sagas: Vec<(Block, Vec<Member>, Vec<Cause>)>,
+    /// By their blocks, which stay open.
+    actions: BTreeMap<u64, Option<Vec<Uses>>>,
+    timeouts: BTreeSet<usize>,
+    dropped_effects: Vec<Dropped>,
+    /// The latest of each name, because a loop may drop one in each round.
+    dropped_deadlines: BTreeMap<String, Dropped>,
+    /// By name, how many uses belong to sagas that have named it in `reverses`, and have ended.
+    pub(crate) claimed: BTreeMap<String, u64>,
+}
+
+/// A part of the function whose operations are collected.
+pub(crate) struct Block {
+    role: Role,
+    round: usize,
+    /// The place of the latest result before it began.
+    after: usize,
+    pub(crate) members: Vec<Member>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The body of a saga.
+    Body,
+    /// The first argument of `with_undo`.
+    Paired,
+    Undo,
+}
+
+/// An operation that has got its number inside a block.
+#[derive(Clone)]
+pub(crate) struct Member {
+    pub(crate) name: String,
+    pub(crate) nth: u64,
+    pub(crate) sort: Sort,
+    pub(crate) round: usize,
+}
+
+impl Trace {
+    pub(crate) fn round(&self) -> usize {
+        self.round
+    }
+
+    pub(super) fn begin(&mut self, id: &Id, blocks: &[u64]) {
+        for number in blocks {
+            if let Some(block) = self.blocks.get_mut(number) {
+                block.members.push(Member {
+                    name: id.name.clone(),
+                    nth: id.nth,
+                    sort: id.sort,
+                    round: self.round,
+                });
+            }
+        }
+    }
+
+    pub(super) fn take(&mut self, place: usize, entry: &Entry) {
+        self.round += 1;
+        self.last = place;
+        if !self.blocks.is_empty() && entry.is_refused() {
+            self.failed_round = self.round;
+        }
+    }
+
+    pub(super) fn drop_operation(&mut self, id: &Id, entries: &[Entry]) {
+        self.failed_round = self.round;
+        if entries.get(self.last).is_some_and(|winner| winner.sort == Sort::Sleep && winner.result.is_ok()) {
+            self.timeouts.insert(self.last);
+        }
+        let dropped = || Dropped { entry: Entry::dropped(id), winner: self.last };
+        if id.sort.is_effect() {
+            self.dropped_effects.push(dropped());
+        } else if id.mark.until_ms.is_some() {
+            self.dropped_deadlines.insert(id.name.clone(), dropped());
+        }
+    }
+
+    /// Whether the innermost of these blocks has an undo action of its own.
+    pub(super) fn is_paired(&self, blocks: &[u64]) -> bool {
+        blocks
+            .last()
+            .and_then(|number| self.blocks.get(number))
+            .is_some_and(|block| block.role == Role::Paired)
+    }
+
+    pub(crate) fn close(&mut self, block: u64) -> Block {
+        self.blocks.remove(&block).expect("a block is closed once")
+    }
+
+    /// Notes that a failure comes from the result that the function has just taken.
+    pub(crate) fn blame_last_result(&mut self, failure: Failure) -> Failure {
+        let held = self.failures.iter().rev().take(HELD_MAX).filter(|earlier| earlier.is_shared());
+        self.held = held.filter_map(Failure::causes).flatten().copied().collect();
+        self.blame(failure, vec![Cause::Entry(self.last)])
+    }
+
+    pub(crate) fn blame(&mut self, failure: Failure, causes: Vec<Cause>) -> Failure {
+        let failure = failure.caused_by(causes);
+        self.failed_round = self.round;
+        self.failures.push(failure.clone());
+        failure
+    }
+
+    /// A saga, an item of a `map` or the function has returned this failure.
+    pub(crate) fn causes_of(&mut self, failure: &Failure) -> Vec<Cause> {
+        let is_source = |known: &Failure| match failure.causes() {
+            Some(causes) => known.causes() == Some(causes),
+            None => failure.wraps(known),
+        };
+        let sources = Vec::from_iter(self.failures.extract_if(.., |known| is_source(known)));
+        let wrapped = if let [source] = &sources[..] { source.causes() } else { None };
+        failure.causes().or(wrapped).map_or_else(|| vec![Cause::Function], <[Cause]>::to_vec)
+    }
+
+    pub(crate) fn fail_function(&mut self, failure: &Failure) {
+        self.causes = self.causes_of(failure);
+    }
+
+    pub(crate) fn complete_saga(&mut self, body: Block) {
+        if self.failed_round > body.round {
+            self.sagas.push((body, Vec::new(), Vec::new()));
+        }
+    }
+
+    /// Returns the failure, whose cause is now the saga.
+    pub(crate) fn fail_saga(&mut self, body: Block, undo: Block, failure: Failure) -> Failure {
+        let causes = self.causes_of(&failure);
+        self.sagas.push((body, undo.members, causes));
+        self.blame(failure, vec![Cause::Saga(self.sagas.len() - 1)])
+    }
+
+    /// An undo action has reversed nothing until it [completes](Self::complete_action).
+    pub(crate) fn begin_action(&mut self, block: u64) {
+        self.actions.insert(block, None);
+    }
+
+    /// `unmarked` is what it has reversed, if that did not fit into its marks.
+    pub(crate) fn complete_action(&mut self, block: u64, unmarked: Option<Vec<Uses>>) {
+        if unmarked.is_some() {
+            self.actions.insert(block, unmarked);
+        } else {
+            self.actions.remove(&block);
+            self.close(block);
+        }
+    }
+}
+
+impl Replay {
+    /// Returns its number, for the scope of its operations.
+    pub(crate) fn open_block(&mut self, role: Role) -> u64 {
+        let trace = &mut self.trace;
+        trace.opened += 1;
+        let block = Block { role, round: trace.round, after: self.cursor.latest, members: Vec::new() };
+        trace.blocks.insert(trace.opened, block);
+        trace.opened
+    }
+
+    /// A step or child may take effect and still fail. Any other effect commits together with its entry.
+    pub(crate) fn may_have_effect(&self, member: &Member) -> bool {
+        let entry = self.history.result(&member.name, member.nth).map(|place| &self.history.entries()[place]);
+        matches!(member.sort, Sort::Step | Sort::Child) || entry.is_some_and(Entry::may_have_effect)
+    }
+
+    /// Whether the function still keeps this operation.
+    pub(crate) fn is_waiting(&self, member: &Member) -> bool {
+        self.waits.get(&member.name).is_some_and(|wait| wait.id.nth == member.nth)
+    }
+
+    /// The function has returned. `None` if that has left nothing which a rewind needs.
+    pub(crate) fn ending(&self) -> Option<Ending> {
+        let Trace { causes, sagas, actions, blocks, timeouts, dropped_effects, dropped_deadlines, .. } =
+            &self.trace;
+        let has_failed = !causes.is_empty();
+        if !has_failed && actions.is_empty() && dropped_deadlines.is_empty() {
+            return None;
+        }
+        let effects = dropped_effects.iter().filter(|_| has_failed);
+        let dropped = Vec::from_iter(effects.chain(dropped_deadlines.values()).cloned());
+        let unrecorded = dropped.iter().map(|Dropped { entry, .. }| (&entry.name, entry.nth));
+        let unrecorded = BTreeMap::from_iter(unrecorded.zip(UNRECORDED..));
+        let places = |members: &[Member]| -> Places {
+            let place = |Member { name, nth, .. }: &Member| {
+                self.history.result(name, *nth).or_else(|| unrecorded.get(&(name, *nth)).copied())
+            };
+            members.iter().filter_map(place).collect()
+        };
+        let sagas = sagas.iter().filter(|_| has_failed).map(|(body, undo, causes)| EndedSaga {
+            after: body.after,
+            body: places(&body.members),
+            undo: places(undo),
+            causes: causes.clone(),
+        });
+        let actions = actions.iter().map(|(block, reversed)| Action {
+            operations: places(&blocks[block].members),
+            reversed: reversed.clone(),
+        });
+        Some(Ending {
+            entries: self.history.entries().len(),
+            causes: causes.clone(),
+            held: self.trace.held.clone(),
+            sagas: sagas.collect(),
+            timeouts: timeouts.iter().copied().collect(),
+            actions: actions.collect(),
+            dropped,
+        })
+    }
+}
+
+/// Older failures count as handled, which is the safe answer. Searching all at each failure would take quadratic time.
+const HELD_MAX: usize = 256;

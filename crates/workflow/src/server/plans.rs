@@ -1,0 +1,149 @@
+//! What a run keeps for a resume, and the part of its plan that depends on other runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use durable::{DurableAddr, DurableCx};
+use futures_util::future::{join_all, try_join_all};
+use genserver::Cx;
+
+use super::{Phase, Server, now_ms, run_at};
+use crate::format::ending::{Dropped, Ending};
+use crate::format::error::Error;
+use crate::format::features::Features;
+use crate::format::journal::Entry;
+use crate::format::payload::Payload;
+use crate::format::rewind::{Resume, Resumed, Rewind, SHOWN_MAX, for_parent};
+use crate::format::summary::{Status, Summary};
+use crate::format::wire::{Await, Control, Describe, KIND_PREFIX, ResumeInDetail};
+use crate::replay::{Replay, Setup};
+use crate::resume::{self, Message, Plan, Stop};
+
+impl Server {
+    /// The run is about to end. An ending that is too large is lost, so that a resume asks as it does for an old journal.
+    pub(super) fn store_ending(&mut self, status: Status, cx: &mut Cx<Self>) {
+        if !Features::of(cx).resume_facts {
+            return;
+        }
+        let ending = match &self.running {
+            _ if status == Status::Terminated => Some(self.ending_by_termination()),
+            Some(running) => running.execution.lock().replay.ending(),
+            None => None,
+        };
+        self.checks.ending = ending.filter(|ending| Payload::of(ending).is_ok()).map(Box::new);
+    }
+
+    fn ending_by_termination(&self) -> Ending {
+        let entries = usize::try_from(self.journal.len()).unwrap_or(usize::MAX);
+        let deadlines = self.pending.iter().filter(|(_, pending)| pending.mark.until_ms.is_some());
+        let dropped = deadlines
+            .map(|(name, sleep)| Dropped { entry: Entry::dropped(&sleep.id(name)), winner: entries });
+        Ending { entries, dropped: dropped.collect(), ..Ending::default() }
+    }
+
+    /// Unless it is a dry run, this deletes the runs that start again. So the caller must then apply the plan.
+    pub(super) async fn plan(
+        &mut self,
+        choices: &Resume,
+        cx: &mut Cx<Self>,
+    ) -> Result<(Rewind, Resumed), Error> {
+        self.check_calls_recorded(choices)?;
+        let Plan { rewind, mut resumed, messages, children } = {
+            let journal = Replay::of(self.entries().await, Setup::default(), None);
+            let stop = match &self.phase {
+                Phase::Ended { at_ms, outcome } => {
+                    (Stop::Ended { outcome, at_ms: *at_ms }, self.checks.ending.as_deref())
+                }
+                _ => (Stop::Paused, None),
+            };
+            resume::plan(journal.history(), stop, choices, now_ms(cx)).map_err(|reason| refusal(&reason))?
+        };
+        if !resumed.details.awaited_signals.is_empty() && !Features::of(cx).resume_facts {
+            return Err(Error::needs_version(4, "resumes that wait for a signal again"));
+        }
+        let statuses = statuses(&messages, cx).await?;
+        let replaced = resume::runs_to_replace(&messages, &statuses).map_err(|reason| refusal(&reason))?;
+        resumed.details.replaced_runs = replaced.iter().take(SHOWN_MAX).cloned().collect();
+
+        let mut previews = Vec::new();
+        for (name, child) in children.iter().take(SHOWN_MAX) {
+            previews.push(preview(run_at(child, cx), rewind.choices.for_child(name)));
+        }
+        for ((name, _), preview) in children.iter().zip(join_all(previews).await) {
+            match preview {
+                Ok(of_child) => resumed.details.add_child(name, of_child),
+                Err(Error::Invalid { reason }) => {
+                    resumed.details.questions.push(child_question(name, &reason))
+                }
+                Err(error) => {
+                    resumed.details.questions.push(format!("the child `{name}` has not answered: {error}"))
+                }
+            }
+        }
+        // The new start follows this message.
+        for run in replaced.iter().filter(|_| !choices.is_dry_run) {
+            if let Some(run) = receiver(run, cx) {
+                cx.send_unlimited(&run, Control::Delete);
+            }
+        }
+        Ok((rewind, resumed))
+    }
+}
+
+/// What a failed child would do with its parent's choices.
+async fn preview(child: Option<DurableAddr<Server>>, choices: Resume) -> Result<Resumed, Error> {
+    let request = ResumeInDetail { choices: choices.dry_run(), is_from_parent: true };
+    Resumed::from_payload(&child.ok_or(Error::NotFound)?.call(request).timeout(PATIENCE).await??)
+}
+
+/// Of the runs that get these messages, and exist.
+async fn statuses(messages: &[Message], cx: &mut Cx<Server>) -> Result<BTreeMap<String, Status>, Error> {
+    let runs = Vec::from_iter(BTreeSet::from_iter(messages.iter().filter_map(Message::run)));
+    let mut statuses = BTreeMap::new();
+    for batch in runs.chunks(QUERIES_AT_ONCE) {
+        let queries = Vec::from_iter(batch.iter().map(|run| status(receiver(run, cx))));
+        let found = try_join_all(queries).await.map_err(|error| {
+            refusal(&format!("a run that it starts or signals has not answered, so try again: {error}"))
+        })?;
+        statuses
+            .extend(batch.iter().zip(found).filter_map(|(run, status)| Some(((*run).to_owned(), status?))));
+    }
+    Ok(statuses)
+}
+
+async fn status(run: Option<DurableAddr<Server>>) -> Result<Option<Status>, Error> {
+    let Some(run) = run else { return Ok(None) };
+    let summary: Summary = match run.call(Describe).timeout(2 * PATIENCE).await {
+        // It is this run or an ancestor, which is being resumed.
+        Err(durable::Error::Cycle { .. }) => return Ok(Some(Status::Running)),
+        Ok(Err(Error::NotFound)) => return Ok(None),
+        described => described??.decode()?,
+    };
+    // An undo action may have cancelled it a moment ago.
+    if summary.is_cancelling
+        && let Ok(Ok(Some(outcome))) = run.call(Await(None)).timeout(PATIENCE).await
+    {
+        return Ok(Some(outcome.map_or_else(|failure| failure.status(), |_| Status::Completed)));
+    }
+    Ok(Some(summary.status))
+}
+
+fn receiver(run: &str, cx: &Cx<Server>) -> Option<DurableAddr<Server>> {
+    run_at(&[KIND_PREFIX, run].concat(), cx)
+}
+
+/// It is not shortened, because a question ends with its answers.
+pub(super) fn refusal(reason: &str) -> Error {
+    Error::Invalid { reason: format!("the run cannot be resumed: {reason}") }
+}
+
+pub(super) fn child_question(name: &str, reason: &str) -> String {
+    format!(
+        "the child `{name}` was not resumed: {}; resume this run with the choices for it, or with `repeat {name}` for a new child",
+        for_parent(name, reason)
+    )
+}
+
+/// The turn of a resume waits for other runs, and its caller waits 5 s by default.
+const PATIENCE: Duration = Duration::from_secs(1);
+const QUERIES_AT_ONCE: usize = 64;
