@@ -1,0 +1,159 @@
+//! The world of one seed: a node that is killed and deployed, with all programs at once.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use durable::Store;
+use futures_util::future::try_join_all;
+use genserver::Resources;
+use sim::{Random, SECOND, Simulation, World};
+use workflow::names::Queue;
+use workflow::{Kind, Limits};
+
+use super::case::{Case, Launch, Life};
+use super::execution::{Code, FLOWS, JOBS, PARTS, QUEUED_FLOWS, STEP_QUEUE, interpret, job};
+use super::operator::Tenant;
+use super::program::Program;
+use super::provider::{BOOKS, Customer, ERRANDS, MAILBOXES, Provider, errand, mailbox, ms};
+use super::{Class, Operating};
+use crate::builds::{Build, Site, empty_backup, shards};
+
+pub(super) fn check(class: Class) {
+    let simulation = Simulation::new(move |world| simulate(world, class)).self_check(0).shrinking_runs(0);
+    let Some(seeds) = surveyed_seeds() else {
+        simulation.run(0..1);
+        return;
+    };
+    let (summary, failures) = simulation.survey(seeds);
+    for failure in &failures {
+        println!("{failure}");
+    }
+    println!();
+    for (figure, count) in &summary.claims {
+        println!("figure: {count} {figure}");
+    }
+    assert!(failures.is_empty(), "{} of {} seeds have failed", failures.len(), summary.seeds);
+}
+
+fn surveyed_seeds() -> Option<Range<u64>> {
+    let range = std::env::var("PROGRAM_SEEDS").ok()?;
+    let (first, end) = range.split_once("..").expect("PROGRAM_SEEDS is a range such as 0..50");
+    Some(first.parse().unwrap()..end.parse().unwrap())
+}
+
+async fn simulate(world: World, class: Class) -> sim::Result {
+    let mut random = Random::new(world.seed() ^ class.salt());
+    // An operator makes a program costly, so the seed that every test run has is a small one.
+    let runs_a_tenant = if class.operating != Operating::Never && world.seed() == 0 { 2 } else { 4 };
+    let programs = programs(class, class.tenants * runs_a_tenant, &mut random);
+    let provider = Arc::<Provider>::default();
+    let mut builds = class.builds.chars().map(|letter| build(letter, &programs, &provider));
+    let settings = shards(1).hold_version(class.begins_at_version_3);
+    let backup = class.begins_at_version_3.then(|| empty_backup(3).into());
+    let site = Site::start(&world, 1, (builds.next().unwrap(), settings), backup).await?;
+    let raised_at = [5, 2, u64::MAX][usize::try_from(world.seed() % 3)?];
+    let store = site.with(async |store| store).await;
+    let mut tenants = tenants(&world, &store, class, (&programs, &provider), &mut random);
+    for figure in class.figures {
+        world.sometimes(false, figure);
+    }
+    for second in 0..=SECONDS_MAX {
+        if let Some(build) = (second % 3 == 2).then(|| builds.next()).flatten() {
+            let is_held = class.begins_at_version_3 && second < raised_at;
+            for tenant in &tenants {
+                tenant.note(if is_held { "kill the node, and stay at version 3" } else { "kill the node" });
+            }
+            site.prepare(build, |settings| settings.hold_version(is_held));
+            world.kill("n1");
+            world.restart("n1");
+            world.run_for(SECOND).await;
+        }
+        let tick = move |store: Store| async move {
+            store.ready(30 * SECOND).await?;
+            try_join_all(tenants.iter_mut().map(|tenant| tenant.tick(&store, second == SECONDS_MAX))).await?;
+            sim::Result::Ok(tenants)
+        };
+        tenants = site.with(tick).await?;
+        if tenants.iter().all(Tenant::is_done) {
+            break;
+        }
+        // A short one lets a command or a kill meet a run that has just been resumed.
+        let is_short = class.operating != Operating::Never && second < 20 && random.one_in(2);
+        world.run_for(if is_short { ms(100 + random.below(400)) } else { SECOND }).await;
+    }
+    let reports = Vec::from_iter(tenants.iter().flat_map(Tenant::reports));
+    if reports.is_empty() {
+        return Ok(());
+    }
+    println!("\n{}", reports.join("\n"));
+    Err(format!("{} programs are wrong, and their reports are above", reports.len()).into())
+}
+
+fn programs(class: Class, count: usize, random: &mut Random) -> Vec<Arc<Program>> {
+    let program = |number: usize| {
+        if class.operating != Operating::Never {
+            return class.grammar.fallible(random.bits(), class.specials);
+        }
+        let special = class.specials[number % class.specials.len()];
+        let extra = if class.may_pause { &[] } else { &class.specials[..2] };
+        let is_cancelled = class.cancels && (!class.may_pause || number >= count / 2);
+        class.grammar.saga(random.bits(), special, extra, is_cancelled)
+    };
+    (0..count).map(program).map(Arc::new).collect()
+}
+
+fn tenants(
+    world: &World,
+    store: &Store,
+    class: Class,
+    (programs, provider): (&[Arc<Program>], &Arc<Provider>),
+    random: &mut Random,
+) -> Vec<Tenant> {
+    let runs_a_tenant = programs.len() / class.tenants;
+    let mut tenants = Vec::new();
+    for first in (0..programs.len()).step_by(runs_a_tenant) {
+        let prefix = format!("t{}/", tenants.len());
+        let launch = match tenants.len() % 5 {
+            3 => Launch::Queued,
+            4 => Launch::Scheduled,
+            _ => Launch::Direct,
+        };
+        let case = |program: usize| Case {
+            world: world.clone(),
+            store: store.clone(),
+            provider: Arc::clone(provider),
+            program: Arc::clone(&programs[program]),
+            customer: Customer { program, life: 0 },
+            launch,
+            key: format!("{prefix}{program}"),
+            life: Life::default(),
+        };
+        let cases = Vec::from_iter((first..first + runs_a_tenant).map(case));
+        cases.iter().for_each(|case| case.count("program"));
+        tenants.push(Tenant::new(prefix, cases, class, random.fork()));
+    }
+    tenants
+}
+
+fn build(letter: char, programs: &[Arc<Program>], provider: &Arc<Provider>) -> Build {
+    let code = Code { programs: programs.to_vec(), is_new: letter == 'B' };
+    let resources = Resources::default().with(Arc::clone(provider)).with(code);
+    Arc::new(move |app| {
+        let node = &app.member;
+        let interpreter =
+            || Kind::new(interpret).resources(&resources).check_replay(false).build_id(&letter.to_string());
+        BOOKS.declare(node, durable::Kind::default().resources(&resources))?;
+        STEP_QUEUE.declare(node, Limits::new().concurrency(2))?;
+        RUN_QUEUE.declare(node, Limits::new().concurrency(3))?;
+        JOBS.declare(node, Kind::new(job).resources(&resources).check_replay(false))?;
+        ERRANDS.declare(node, Kind::new(errand).resources(&resources).check_replay(false))?;
+        MAILBOXES.declare(node, Kind::new(mailbox).resources(&resources).check_replay(false))?;
+        PARTS.declare(node, interpreter())?;
+        QUEUED_FLOWS.declare(node, interpreter().queue(RUN_QUEUE))?;
+        Ok(FLOWS.declare(node, interpreter())?)
+    })
+}
+
+const RUN_QUEUE: Queue = Queue::named("runs");
+/// A run that has not come to rest by then is stuck. A world without one ends much sooner.
+const SECONDS_MAX: u64 = 200;
