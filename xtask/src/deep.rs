@@ -4,6 +4,7 @@ mod fuzz;
 mod liveness;
 mod miri;
 mod mutants;
+mod programs;
 mod runbooks;
 mod sim;
 mod upgrade;
@@ -49,6 +50,8 @@ enum Kind {
     Transactions,
     /// Workflows in the simulation, under all faults and deploys
     Workflows,
+    /// Generated workflows that an operator interrupts and repairs, 80 for each seed
+    Programs,
     /// Days of fifty nodes at 5 % loss under a removal policy, which must remove nobody
     Liveness,
     /// Every fuzz target in turn (nightly and cargo-fuzz)
@@ -68,9 +71,9 @@ enum Kind {
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
     kind: Kind,
-    /// How long it may take, building aside
-    #[arg(long)]
-    minutes: NonZeroU64,
+    /// How long it may take, building aside. With `--seeds` the default is a day
+    #[arg(long, required_unless_present = "seeds")]
+    minutes: Option<NonZeroU64>,
     /// Everything random in the run derives from it
     #[arg(long, default_value = "1")]
     seed: NonZeroU32,
@@ -85,7 +88,7 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let limit = Duration::from_secs(arguments.minutes.get() * 60);
+    let limit = Duration::from_secs(arguments.minutes.map_or(24 * 60, NonZeroU64::get) * 60);
     let seed = arguments.seed.get();
     let only = &arguments.only;
     ensure!(
@@ -109,6 +112,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::Collections => world::run(root, "collections", limit, seed, seeds)?,
         Kind::Transactions => world::run(root, "transactions", limit, seed, seeds)?,
         Kind::Workflows => world::run(root, "workflows", limit, seed, seeds)?,
+        Kind::Programs => programs::run(root, limit, seed, seeds)?,
         Kind::Liveness => liveness::run(root, limit, seed)?,
         Kind::Fuzz => fuzz::run(root, limit, seed, only)?,
         Kind::Miri => miri::run(root, limit, seed, only)?,
