@@ -22,7 +22,7 @@ use crate::client::call::PreparedCall;
 use crate::error::Error;
 use crate::format::registers::Put;
 use crate::format::rows::reminders::{STANDBY_MS, Scheduled};
-use crate::format::wire::{Answered, Ask, Message, tagged};
+use crate::format::wire::{Answered, Ask, Message, Withdraw, tagged};
 use crate::format::{encoding, registers};
 use crate::leader::{Leader, Release};
 use crate::messages::outbox;
@@ -107,6 +107,11 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     fn send_call(&mut self, call: PreparedCall, ticket: u64)
     where
         S: HandleCast<Answered>;
+
+    /// Withdraws a call that this key has [sent](Self::send_call) to `kind/key`, unless it has begun. The call's answer tells which.
+    /// It needs version 4 of the store.
+    #[doc(hidden)]
+    fn withdraw_call(&mut self, to: &str, ticket: u64);
 
     /// The kinds that this node runs.
     #[doc(hidden)]
@@ -238,6 +243,15 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
         let (declared, from) = (declared.map(str::to_owned), effects.key.clone());
         let ask = Ask { message: part.message, refusals: part.refusals, declared, trace, from, ticket };
         effects.push(Ok(Effect::Send(Message { to: part.key, message: tagged(&ask) }, None, None)));
+        effects.push(Ok(Effect::Unlimited));
+    }
+
+    fn withdraw_call(&mut self, to: &str, ticket: u64) {
+        // A malformed key has got no call.
+        let Ok(to) = to.parse() else { return };
+        let effects = Effects::of(self);
+        let message = tagged(&Withdraw { from: effects.key.clone(), ticket, replaces_call: false });
+        effects.push(Ok(Effect::Send(Message { to, message }, None, None)));
         effects.push(Ok(Effect::Unlimited));
     }
 

@@ -321,6 +321,8 @@ pub enum Rule {
     ArchiveOnlyCommitted,
     /// An idle shard commits and uploads stamps, so that the writes of the others can be restored.
     IdleShardsTick,
+    /// A call that was sent as a message can be withdrawn only until its turn begins.
+    WithdrawOnlyWaiting,
 }
 
 #[cfg(feature = "sim")]

@@ -140,7 +140,10 @@ class Progress(Generic[T]):
     """Its position. Pass the next number as `start` to resume, also in another process."""
     step: str
     event: Literal["value", "restarted", "ended"]
-    """After `restarted`, discard the step's earlier values. After `ended`, the step emits no more."""
+    """After `restarted`, discard the step's earlier values. After `ended`, the step emits no more.
+
+    If a resume or rewind voids the step, `restarted` follows `ended`.
+    """
     value: T | None
     """`None` unless the event is `value`."""
 

@@ -53,6 +53,7 @@ mod service;
 mod session;
 mod starting;
 mod store_version;
+mod stuck_workflows;
 mod support;
 mod table_admin;
 mod table_backups;

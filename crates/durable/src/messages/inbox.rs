@@ -10,6 +10,7 @@ use netkernel::Responder;
 use netkernel::host::Limit;
 use shards::{Broken, Gate, Rule, ShardId, encode};
 
+use super::calls::InboxChanges;
 use crate::error::Error;
 use crate::format::rows::messages::received;
 use crate::format::rows::reminders::{Scheduled, message, reschedule, scheduled};
@@ -61,7 +62,7 @@ impl Inboxes {
         row
     }
 
-    /// A message of this size has left a key's inbox.
+    /// A message of this size has left the front of a key's inbox, or any place that is counted.
     pub(crate) fn dequeue(&mut self, key: &Key, bytes: usize) {
         if let Some(size) = self.0.get_mut(key) {
             assert!(
@@ -69,6 +70,14 @@ impl Inboxes {
                 "a message leaves the inbox that has counted it"
             );
             (size.messages, size.bytes) = (size.messages.saturating_sub(1), size.bytes.saturating_sub(bytes));
+        }
+    }
+
+    /// Like [`dequeue`](Self::dequeue), for a message at any place.
+    pub(super) fn remove(&mut self, key: &Key, row: &Bytes, bytes: usize) {
+        let uncounted = self.0.get(key).and_then(|size| size.uncounted.as_ref());
+        if uncounted.is_none_or(|uncounted| row < uncounted) {
+            self.dequeue(key, bytes);
         }
     }
 
@@ -111,8 +120,13 @@ async fn count(leader: &Leader, key: &Key, is_enough: impl Fn(&Size) -> bool) ->
     Ok(size)
 }
 
+/// Afterwards a turn may take a message from any place, as long as the key stays in memory.
+pub(crate) async fn count_all(leader: &Leader, key: &Key) -> Result<(), Broken> {
+    count(leader, key, |_| false).await.map(drop)
+}
+
 async fn count_rest(leader: Arc<Leader>, key: Key) -> Result<(), Broken> {
-    count(&leader, &key, |_| false).await?;
+    count_all(&leader, &key).await?;
     forget_if_unused(&leader, &key);
     Ok(())
 }
@@ -177,13 +191,14 @@ async fn store(
     }
     let state = &mut *state;
     let seen = seen.filter(|_| leader.term.keeps(Rule::DeliverOnce));
-    let (mut writes, mut highest) = (Vec::new(), None);
+    let mut changes = InboxChanges::default();
+    let mut highest = None;
     for (number, sent) in messages.into_iter().filter(|(number, _)| Some(*number) > seen) {
-        state.inboxes.enqueue(&state.gate, &mut writes, &sent.to, sent.message);
+        changes.receive(state, sent);
         highest = highest.max(Some(number));
     }
-    writes.extend(highest.map(|highest| (source, Some(encode(&highest)))));
-    leader.submit(state, writes, keys.iter().map(|key| Release::Wake(key.clone(), 0)));
+    changes.writes.extend(highest.map(|highest| (source, Some(encode(&highest)))));
+    changes.submit(leader, state, keys.iter().map(|key| Release::Wake(key.clone(), 0)).collect());
     Ok(true)
 }
 

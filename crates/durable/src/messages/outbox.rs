@@ -17,10 +17,11 @@ use shards::{Broken, KeyHash, Route, Rule, SHARDS_MAX, ShardId, ShardMap, StoreI
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
+use super::calls;
 use crate::error::Error;
 use crate::format::rows::messages::{outbox, parse_numbered};
 use crate::format::rows::{self, Page, Write};
-use crate::format::wire::{FullInbox, Message, Operation};
+use crate::format::wire::{FullInbox, Message, Operation, Withdraw};
 use crate::leader::{Leader, Release, State};
 use crate::reminders::failing::Failure;
 use crate::status::{Problem, REPORTED_MAX};
@@ -250,13 +251,14 @@ async fn deliver_all(leader: Arc<Leader>, target: ShardId, more: Arc<Notify>) ->
     }
     let (mut from, until) = (outbox(target, 0), outbox(target, u64::MAX));
     let mut acknowledged = Acknowledged::default();
+    let mut delayed_below = 0;
     loop {
         // A message must not leave before its turn is committed.
         let Page { rows: found, next } =
             leader.read(|cached| cached.scan_committed(&from, &until, PAGE_ROWS.get())).await?;
         if let Some((last, _)) = found.last() {
             from = rows::after(last);
-            deliver(&leader, &found).await?;
+            deliver(&leader, &found, &mut delayed_below).await?;
             if acknowledged.add(found) {
                 acknowledged.delete(&leader, target).await?;
             }
@@ -301,12 +303,21 @@ async fn await_ancestors(leader: &Leader, target: ShardId) -> Result<(), Broken>
 }
 
 /// Sends messages to the shards that own their keys now, until all are acknowledged.
-async fn send_all(leader: &Arc<Leader>, mut messages: Vec<(u64, Message)>) {
+///
+/// The messages with numbers under `delayed_below` have waited through a delivery that failed.
+async fn send_all(
+    leader: &Arc<Leader>,
+    mut messages: Vec<(u64, Message)>,
+    delayed_below: &mut u64,
+) -> Result<(), Broken> {
     let (term, client) = (&leader.term, &leader.node.client);
     while let Some((_, first)) = messages.first() {
         let route = owner(&leader.state().outbox.shards(leader), first);
         let is_sent = |(_, message): &(u64, Message)| route.owns(KeyHash::of(message.to.as_str()));
-        let sent = messages.iter().filter(|message| is_sent(message)).cloned().collect();
+        let mut sent: Vec<_> = messages.iter().filter(|message| is_sent(message)).cloned().collect();
+        for (_, delayed) in sent.iter_mut().filter(|(number, _)| *number < *delayed_below) {
+            calls::withdraw_undelivered(&mut delayed.message);
+        }
         let deliver = Operation::Deliver { source: term.shard, generation: term.generation, messages: sent };
         match client.send_to(route, &deliver, Instant::now() + SEND_WITHIN).await {
             Ok(reply) => {
@@ -323,6 +334,9 @@ async fn send_all(leader: &Arc<Leader>, mut messages: Vec<(u64, Message)>) {
             Err(error) => {
                 let (shard, target, error) = (term.shard, route.shard, error.to_string());
                 tracing::debug!(shard, target, error, "messages between durable shards are retried");
+                if leader.has_version(Withdraw::STORE_VERSION)? {
+                    *delayed_below = leader.state().gate.next_number();
+                }
                 let targets = leader.state().outbox.targets;
                 if targets.routes().any(|route| leader.is_undone(route.shard)) {
                     leader.restart.notify_one();
@@ -333,16 +347,20 @@ async fn send_all(leader: &Arc<Leader>, mut messages: Vec<(u64, Message)>) {
             }
         }
     }
+    Ok(())
 }
 
 /// Sends messages until they are acknowledged.
-async fn deliver(leader: &Arc<Leader>, found: &[(Bytes, Bytes)]) -> Result<(), Broken> {
+async fn deliver(
+    leader: &Arc<Leader>,
+    found: &[(Bytes, Bytes)],
+    delayed_below: &mut u64,
+) -> Result<(), Broken> {
     let (health, mut messages) = (&leader.term.health, Vec::new());
     for (row, value) in found {
         messages.push((health.parsed(parse_numbered(row))?.1, health.decode::<Message>(value)?));
     }
-    send_all(leader, messages).await;
-    Ok(())
+    send_all(leader, messages, delayed_below).await
 }
 
 /// Asks a key's leader until its inbox has room. Without an answer nothing is delivered either, and the outbox has its own limit.

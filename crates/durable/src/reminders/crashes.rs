@@ -38,11 +38,16 @@ impl Takeover {
         Self { time_ms: term.clock.now().latest_ms, number: gate.next_number() }
     }
 
+    /// Whether an earlier leader has stored the message in this row of a key's inbox.
+    pub(crate) fn has_found(&self, key: &Key, row: &Bytes) -> bool {
+        *row < message(key, self.number)
+    }
+
     /// Whether an earlier leader may have begun the item's turn. A failure may have moved its due time since.
     fn suspects(&self, item: &Item) -> bool {
         match item.scheduled.due_ms {
             _ if item.scheduled.failures > 0 => true,
-            0 if item.name.is_none() => item.row < message(&item.key, self.number),
+            0 if item.name.is_none() => self.has_found(&item.key, &item.row),
             due_ms => due_ms <= self.time_ms,
         }
     }

@@ -19,7 +19,8 @@ use crate::format::rows::reminders::{
 use crate::format::rows::transactions::Plan;
 use crate::format::rows::{self, Write};
 use crate::leader::mailbox::Advance;
-use crate::leader::{Leader, Release, State};
+use crate::leader::{Cached, Leader, Release, State};
+use crate::messages::inbox;
 use crate::schedule;
 
 pub(crate) struct Items {
@@ -96,8 +97,11 @@ impl Items {
     /// bring it to every new leader. Only a cast from outside runs at once, so that its sender's next call sees its effect.
     pub(crate) async fn next_due(&mut self, until_ms: u64) -> Result<Option<Item>, Broken> {
         for is_inbox in [self.is_inbox_first, !self.is_inbox_first] {
-            let first =
-                if is_inbox { self.first_message().await? } else { self.first_reminder(until_ms).await? };
+            let first = if is_inbox {
+                self.next_message(until_ms).await?
+            } else {
+                self.first_reminder(until_ms).await?
+            };
             let Some(item) = first.filter(|item| item.scheduled.due_ms <= until_ms) else { continue };
             let wake = || Release::Wake(self.key.clone(), until_ms);
             let is_cast = self.casts.front() == Some(&item.row) && self.casts.pop_front().is_some();
@@ -126,7 +130,26 @@ impl Items {
         self.leader.term.health.parsed(self.read(reminder(&self.key, &name)).await?).map(Some)
     }
 
-    /// A message that has failed holds up the later ones.
+    /// A message that has failed holds up the later ones. Calls pass it, as they do when they are not sent as messages.
+    async fn next_message(&mut self, until_ms: u64) -> Result<Option<Item>, Broken> {
+        let first = self.first_message().await?;
+        let is_held_up = first.as_ref().is_some_and(|first| first.scheduled.due_ms > until_ms);
+        if !is_held_up || self.leader.state().waiting_calls.first(&self.key).is_none() {
+            return Ok(first);
+        }
+        Box::pin(self.first_call()).await
+    }
+
+    async fn first_call(&self) -> Result<Option<Item>, Broken> {
+        inbox::count_all(&self.leader, &self.key).await?;
+        let read = |state: &State, cached: &Cached<'_>| {
+            let Some(row) = state.waiting_calls.first(&self.key) else { return Ok(None) };
+            let item = |scheduled| Item { key: self.key.clone(), row: row.clone(), name: None, scheduled };
+            Ok(cached.get(row)?.map(item))
+        };
+        Ok(self.leader.lock_with(read).await?.1)
+    }
+
     async fn first_message(&mut self) -> Result<Option<Item>, Broken> {
         let end = rows::end_of(&scheduled(&self.key));
         let Some((row, value)) = self.leader.first(self.inbox_from.clone(), &end).await? else {

@@ -12,13 +12,13 @@ use super::key::Active;
 use super::part::ready_reply;
 use crate::error::Error;
 use crate::format::rows::transactions::TurnRecord;
-use crate::format::wire::{Answered, Ask, Message, TURN_BYTES_MAX, tagged};
+use crate::format::wire::{Answered, Ask, Message, TURN_BYTES_MAX, tagged, untagged};
+use crate::messages::calls;
 use crate::reminders::items::{Item, Wanted};
 
 impl Ask {
     pub(super) fn of(item: &Item) -> Option<Self> {
-        let message = Some(&item.scheduled.message).filter(|message| message.is::<Self>())?;
-        postcard::from_bytes(&message.body).ok()
+        untagged(&item.scheduled.message)
     }
 
     fn answer(&self, reply: Result<Bytes, Error>) -> Message {
@@ -29,6 +29,9 @@ impl Ask {
 impl Active {
     /// The server is loaded. Whatever happens, the call leaves the inbox, and its sender gets an answer.
     pub(super) async fn run_ask(&mut self, item: &Item, ask: &Ask) -> Result<(), Broken> {
+        if !calls::begin(&self.leader, item, ask) {
+            return Ok(());
+        }
         let server = &mut self.loaded.as_mut().expect("the caller has loaded it").server;
         let staged = self.leader.node.check_type(&self.key, ask.declared.as_deref()).and_then(|()| {
             let stage = || server.stage_call(&genserver::Callers::default(), &ask.message, TURN_TIMEOUT);
@@ -69,8 +72,16 @@ impl Active {
         self.answer_ask(item, ask, Err(error)).await
     }
 
+    /// Answers a call that can get no turn.
+    pub(super) async fn reject_ask(&mut self, item: &Item, ask: &Ask, error: Error) -> Result<(), Broken> {
+        if !calls::begin(&self.leader, item, ask) {
+            return Ok(());
+        }
+        self.answer_ask(item, ask, Err(error)).await
+    }
+
     /// Answers a call that has changed nothing.
-    pub(super) async fn answer_ask(
+    async fn answer_ask(
         &mut self,
         item: &Item,
         ask: &Ask,

@@ -177,7 +177,8 @@ where
         self
     }
 
-    /// Each run first waits for a permit of this queue, and holds that until it ends, also while it sleeps or is paused.
+    /// Each run first waits for a permit of this queue, and holds that until it ends, also while it sleeps. A paused run
+    /// gives it up, and waits for another before it goes on.
     ///
     /// Its steps and its children need no further permit of the same queue, so they cannot wait for their own run.
     pub fn queue(mut self, queue: names::Queue) -> Self {
@@ -200,7 +201,9 @@ where
     /// Declares a schedule, which starts a run with the key `<key>/<time>` each time that it is due.
     ///
     /// Each node stores it as soon as the store has a leader, so a cold start does not fail. An operator's [pause](crate::Run::pause)
-    /// outlasts that, and so does a cancellation, which only pauses it. It starts no run under a build that does not declare it.
+    /// outlasts that, and so does a cancellation, which only pauses it.
+    ///
+    /// It follows the declaration that most of the running members have, and starts no run while most of them lack it.
     pub fn schedule(mut self, key: &str, schedule: Schedule, input: &I, overlap: Overlap) -> Self {
         self.schedules.insert(key.to_owned(), (schedule, Payload::in_form(input, Form::Readable), overlap));
         self

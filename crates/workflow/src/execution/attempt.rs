@@ -16,7 +16,7 @@ use crate::execution::Execution;
 use crate::execution::busy_keys::Mail;
 use crate::execution::handover::{self, PriorAttempt};
 use crate::execution::perform::{Options, perform};
-use crate::execution::polling::locked;
+use crate::execution::polling::{locked, poll_and_restore_budget};
 use crate::execution::report::Report;
 use crate::execution::retry::{Retry, Verdict};
 use crate::execution::step::Step;
@@ -134,7 +134,7 @@ impl Attempts<'_, '_> {
         if let Some(want) = self.wanted_permit(pending) {
             return Err(want);
         }
-        // A message cannot be withdrawn, so the function must be willing to wait for its answer.
+        // Even a message that is withdrawn has an answer, and the function must be willing to wait for that.
         let waits_indefinitely = self.options.timeout.is_none() && self.retry.pauses();
         if let Some(call) =
             self.mail.as_ref().filter(|_| waits_indefinitely).and_then(|mail| mail.prepare(execution, id))
@@ -177,7 +177,8 @@ impl Attempts<'_, '_> {
             let (mut future, mut timeout) = (work(step), None);
             let polled = poll_fn(|context| {
                 execution.is_in_step.store(true, Ordering::Relaxed);
-                let polled = future.as_mut().poll(context);
+                // Without a budget the timeout would never fire.
+                let polled = poll_and_restore_budget(future.as_mut(), context);
                 execution.is_in_step.store(false, Ordering::Relaxed);
                 if polled.is_pending() {
                     ready!(

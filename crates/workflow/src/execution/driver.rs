@@ -7,6 +7,7 @@ use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use netkernel::BoxFuture;
 use tokio::time::Sleep;
 
 use crate::execution::polling::{Function, text_of};
@@ -25,11 +26,14 @@ pub(crate) async fn run(execution: Arc<Execution>) {
 }
 
 async fn drive(execution: &Arc<Execution>) -> End {
+    let is_resumed = execution.lock().replay.history().last_resume().is_some();
     let mut driver = Driver {
         execution,
         function: execution.function(),
         linger: None,
         grace_period: None,
+        resume_check: is_resumed
+            .then(|| Box::pin(check::replay_before_resumes(execution, GRACE_PERIOD)) as _),
         checked: 0,
         searched: 0,
     };
@@ -53,6 +57,8 @@ struct Driver<'a> {
     linger: Option<Pin<Box<Sleep>>>,
     /// Runs while it seems to have left its journal.
     grace_period: Option<Pin<Box<Sleep>>>,
+    /// No operation of a resumed run begins before its end.
+    resume_check: Option<BoxFuture<'a, ()>>,
     /// The length of the journal at the last check of the replay, and at the last search for a timer.
     checked: usize,
     searched: usize,
@@ -78,7 +84,7 @@ impl Driver<'_> {
                     Next::Again => Poll::Pending,
                     Next::End(end) => Poll::Ready(end),
                     Next::Work if !self.execution.polls.has_work() => return Poll::Pending,
-                    // The next attempts get a fresh budget.
+                    // Attempts leave the budget as it was, so only this makes the task yield.
                     Next::Work if std::mem::replace(&mut has_worked, true) => break,
                     Next::Work => self.function.work(),
                 },
@@ -117,6 +123,14 @@ impl Driver<'_> {
 
     /// No result is left for the function.
     fn settle(&mut self, mut shared: MutexGuard<'_, Shared>, context: &mut Context<'_>) -> Next {
+        if let Some(check) = &mut self.resume_check {
+            drop(shared);
+            if check.as_mut().poll(context).is_pending() {
+                return Next::Work;
+            }
+            self.resume_check = None;
+            return Next::Again;
+        }
         let (execution, length) = (self.execution, shared.replay.history().entries().len());
         if execution.definition.checks_replay && self.checked < length {
             return self.check(shared, None).map_or(Next::Again, Next::End);

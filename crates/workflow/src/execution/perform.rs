@@ -62,6 +62,7 @@ pub(crate) async fn perform<F: Future<Output = Report>>(
     mut act: impl FnMut(&Id, Pending) -> F,
 ) -> Recorded {
     locked(&execution.scope).apply(&mut begin);
+    begin.is_in_stream = !execution.polls.is_direct().await;
     let name = begin.name.clone();
     let begun = match execution.is_in_step.load(Ordering::Relaxed) {
         true => Err(format!("`{name}` begins inside a step, which a replay skips: move it out of the step")),

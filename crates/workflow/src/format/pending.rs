@@ -53,8 +53,8 @@ pub(crate) enum State<'a> {
     SleepingUntil { due_ms: u64 },
     /// It waits for a permit. The grant makes it ready.
     Queued(&'a Ticket),
-    /// Its call was sent as a message, and the answer will have this ticket.
-    CallSent { ticket: u64 },
+    /// Its call was sent as a message, and the answer will have this ticket. Release 0.1.4 has not recorded the `kind/key`.
+    CallSent { ticket: u64, callee: Option<&'a str> },
     /// The function has yet to decode the answer.
     CallAnswered(&'a Answered),
     /// It waits for the end of this run.
@@ -84,9 +84,12 @@ pub(crate) struct Attempts {
     pub(crate) ticket: Option<Ticket>,
     #[serde(skip_serializing_if = "Option::is_none")]
     call: Option<SentCall>,
+    /// Where that call waits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    callee: Option<String>,
 }
 
-/// The attempt of a call that was sent as a message. It cannot be withdrawn.
+/// The attempt of a call that was sent as a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum SentCall {
     /// With the ticket that its answer will have.
@@ -136,7 +139,9 @@ impl Pending {
             (None, Some(due_ms), Some(since_ms)) => State::Delayed { since_ms, due_ms },
             (None, Some(due_ms), None) => State::SleepingUntil { due_ms },
             (None, None, _) => match (&self.attempts.call, &self.attempts.ticket) {
-                (Some(SentCall::Sent(ticket)), _) => State::CallSent { ticket: *ticket },
+                (Some(SentCall::Sent(ticket)), _) => {
+                    State::CallSent { ticket: *ticket, callee: self.attempts.callee.as_deref() }
+                }
                 (Some(SentCall::Answered(answer)), _) => State::CallAnswered(answer),
                 (None, Some(ticket)) if !ticket.is_granted => State::Queued(ticket),
                 (None, _) => State::Ready,
@@ -149,6 +154,7 @@ impl Pending {
         self.due_ms = None;
         self.child = None;
         self.attempts.call = None;
+        self.attempts.callee = None;
         self.attempts.ticket.take_if(|ticket| !ticket.is_granted);
         match state {
             State::Ready => {}
@@ -161,7 +167,10 @@ impl Pending {
                 self.due_ms = Some(due_ms);
             }
             State::Queued(ticket) => self.attempts.ticket = Some(ticket.clone()),
-            State::CallSent { ticket } => self.attempts.call = Some(SentCall::Sent(ticket)),
+            State::CallSent { ticket, callee } => {
+                self.attempts.call = Some(SentCall::Sent(ticket));
+                self.attempts.callee = callee.map(str::to_owned);
+            }
             State::CallAnswered(answer) => self.attempts.call = Some(SentCall::Answered(answer.clone())),
             State::ChildRunning { child } => {
                 self.set_ms = None;
@@ -181,7 +190,11 @@ impl Pending {
 
     /// Whether it may take effect whatever its run does.
     pub(crate) fn is_sent(&self) -> bool {
-        matches!(self.state(), State::CallSent { .. } | State::CallAnswered(_))
+        match self.state() {
+            State::CallSent { .. } => true,
+            State::CallAnswered(answer) => !answer.has_failed(),
+            _ => false,
+        }
     }
 
     pub(crate) fn new(&Id { nth, sort, began_ms, ref mark, .. }: &Id) -> Self {

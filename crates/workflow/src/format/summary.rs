@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::format::failure::Failure;
 use crate::format::payload::Payload;
 use crate::format::pending::Pending;
-use crate::format::policy::{Mode, Policy};
+use crate::format::policy::{Edition, Mode, Policy};
 use crate::format::timetable::Timetable;
 
 /// Where a run stands. Runs are [listed](crate::Workflows::list) by it.
@@ -72,6 +72,9 @@ pub struct Summary {
     /// The [queue](crate::Kind::queue) for whose permit the whole run waits.
     #[serde(default)]
     pub queue: Option<String>,
+    /// The schedule or parent that must let it go on after a resume or a pause, as `kind/key` of the durable store.
+    #[serde(default)]
+    pub awaited_run: Option<String>,
     /// For a schedule, from version 3 of the store on.
     #[serde(default)]
     pub timetable: Option<Timetable>,
@@ -84,6 +87,8 @@ pub struct Summary {
     pub(crate) reconciled: Option<usize>,
     #[serde(default)]
     pub(crate) earlier_waits: BTreeMap<String, Pending>,
+    #[serde(default)]
+    pub(crate) edition: Edition,
 }
 
 /// A problem that has not stopped its run, such as a signal that was set aside. `doctor` reports it for a day.
@@ -104,7 +109,7 @@ impl Summary {
     }
 
     pub(crate) fn policy(&self) -> Policy {
-        Policy::of(self.mode)
+        Policy::of(self.mode, self.edition)
     }
 }
 
@@ -113,6 +118,10 @@ impl Warning {
     pub const LIFE: Duration = Duration::from_secs(86_400);
     /// The text of a warning begins with this if most recent runs of its kind have failed.
     pub const WAVE: &str = "many runs fail";
+    /// The text of a schedule's warning begins with this while the members disagree about it.
+    pub const DISAGREEMENT: &str = "the members declare it differently";
+    /// The text of a schedule's warning begins with this while no member declares it.
+    pub const UNDECLARED: &str = "it has started no run, because this build does not declare it";
 }
 
 impl Status {

@@ -3,8 +3,9 @@
 use std::task::Poll;
 
 use super::*;
-use crate::format::mark::{Mark, Target};
-use crate::format::policy::Mode;
+use crate::format::mark::Mark;
+use crate::format::policy::{Edition, Mode};
+use crate::format::target::Target;
 
 /// Checks that a promise holds with all rules, and is broken without this one. The build `new` replays these entries in a strict run.
 #[track_caller]
@@ -18,7 +19,7 @@ fn needs(rule: Rule, recorded: &[Entry], holds: impl Fn(&mut Replay) -> bool) {
 fn replay_of(recorded: &[Entry]) -> Replay {
     let entries = [&[Entry::input(Payload::unit(), "old", 0)], recorded].concat();
     let setup = Setup {
-        policy: Policy::of(Mode::Strict),
+        policy: Policy::of(Mode::Strict, Edition::new(Features::all())),
         build: "new".to_owned(),
         features: Features::all(),
         unseen: entries.len(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use durable::{Answered, DurableCx};
+use durable::DurableCx;
 use netkernel::host;
 
 use super::turn::{BATCH_BYTES, Turn};
@@ -86,12 +86,7 @@ impl Turn<'_> {
                     pending.attempts.ticket.take_if(|held| held.id == ticket);
                 }
             }
-            Report::Call(call) => {
-                host::reached("a call is sent as a message");
-                let ticket = host::random();
-                self.pending(id).set_state(State::CallSent { ticket });
-                self.cx.send_call(call, ticket);
-            }
+            Report::Call(call) => self.send_call(id, call),
             Report::Crowded => self.postpone(id, CROWDED_DELAY),
             Report::Start(run, _) | Report::Signal(run, _) if !self.cx.has_room_for(&run) => {
                 host::reached("a message of a run waits for room");
@@ -111,7 +106,7 @@ impl Turn<'_> {
             }
             Report::Announced => self.pending(id).mark = id.mark.clone(),
             Report::Withdrawn(Withdrawal::CancelChild) if self.cancel_child(id) => {}
-            Report::Withdrawn(_) if self.is_sent(id) => {}
+            Report::Withdrawn(_) if self.is_sent(id) => self.withdraw_call(id),
             Report::Withdrawn(_) => drop(self.close(id, false)),
         }
     }
@@ -139,20 +134,6 @@ impl Turn<'_> {
         }
     }
 
-    /// Returns whether an operation waits for it.
-    pub(super) fn store_answer(&mut self, answer: &Answered) -> bool {
-        let sent = State::CallSent { ticket: answer.ticket };
-        let Some(pending) = self.run.pending.values_mut().find(|pending| pending.state() == sent) else {
-            return false;
-        };
-        pending.set_state(State::CallAnswered(answer));
-        true
-    }
-
-    pub(super) fn is_sent(&self, id: &Id) -> bool {
-        self.run.pending.get(&id.name).is_some_and(|pending| pending.is(id) && pending.is_sent())
-    }
-
     /// `None` is the mark of a new attempt.
     fn store_piece(&mut self, id: &Id, value: Option<durable::Value>) {
         let features = Features::of(self.cx);
@@ -163,7 +144,7 @@ impl Turn<'_> {
             pending.attempts.is_discarded = value.is_none();
         }
         let name = id.name.clone();
-        self.emit(match value {
+        self.run.emit(match value {
             Some(value) => Progress::Value(name, value),
             None => Progress::Restarted(name),
         });
@@ -175,7 +156,7 @@ impl Turn<'_> {
         pending.attempts.ticket = None;
         pending.set_state(State::Ready);
         if pending.has_progress && !pending.attempts.is_discarded && Features::of(self.cx).attempt_counts {
-            self.emit(Progress::Restarted(id.name.clone()));
+            self.run.emit(Progress::Restarted(id.name.clone()));
             self.pending(id).attempts.is_discarded = true;
         }
         self.pending(id)

@@ -71,6 +71,9 @@ impl Server {
 
     /// Stores what the function has reported, and then lets it wait or end.
     pub(super) async fn flush(&mut self, cx: &mut Cx<Self>) {
+        if !self.extras.stale_progress.is_empty() {
+            return self.discard_more_progress(cx).await;
+        }
         match self.change(cx, |mut turn| turn.flush()) {
             Next::Stay => {}
             Next::Wait(phase) => self.leave(phase, cx),
@@ -102,6 +105,7 @@ impl Server {
         }
         self.change(cx, |mut turn| turn.abandon_unless(|_| false));
         self.stop_function(cx);
+        self.probe_children(cx).await;
         let input = Entry::input(input, &definition(cx).build, now_ms(cx));
         let journal = old.lock().replay.history().restart(input, first_bytes);
         self.is_cancelled &= !has_seen_cancellation;
@@ -152,7 +156,10 @@ impl Turn<'_> {
         }
         let signals = replay.waiting().filter(|id| id.sort == Sort::Wait);
         let phase = Phase::Waiting(signals.map(|id| (id.name.clone(), storable(id, self.cx))).collect());
-        self.run.checks.waits.retain(|name, wait| !replay.history().is_reached(name, wait.nth));
+        self.run.checks.waits.retain(|name, wait| {
+            (wait.sort == Sort::Wait || wait.mark.target.is_some())
+                && !replay.history().is_reached(name, wait.nth)
+        });
         // A deploy has removed these steps, or put a wait before them. Their followers still need a mark, and a replay their inputs.
         let has_input = |pending: &Pending| pending.sort == Sort::Step && pending.mark.target.is_some();
         self.run.pending.retain(|_, pending| {
@@ -180,10 +187,11 @@ impl Turn<'_> {
         if let Some(place) = replay.reconcile().filter(|_| Features::of(self.cx).replay_checks) {
             self.run.checks.reconciled = Some(place);
         }
-        let (checks, (diverged, is_acceptable, awaits_choices)) = (&mut self.run.checks, replay.verdict());
+        let (checks, (diverged, concern, awaits_choices)) = (&mut self.run.checks, replay.verdict());
         if Features::of(self.cx).replay_checks {
             checks.diverged = diverged.cloned();
-            checks.is_acceptable = is_acceptable;
+            checks.is_acceptable = concern.is_some();
+            checks.concern = concern.filter(|_| Features::of(self.cx).concerns).cloned();
             checks.awaits_choices = awaits_choices;
         }
     }
@@ -211,17 +219,12 @@ impl Turn<'_> {
         self.run.pending.get(&id.name).filter(|pending| pending.is(id))?;
         let pending = self.run.pending.remove(&id.name)?;
         if pending.has_progress && !pending.attempts.is_discarded && !has_succeeded {
-            self.emit(Progress::Restarted(id.name.clone()));
+            self.run.emit(Progress::Restarted(id.name.clone()));
         }
         if pending.has_progress {
-            self.emit(Progress::Ended(id.name.clone()));
+            self.run.emit(Progress::Ended(id.name.clone()));
         }
         Some(pending)
-    }
-
-    pub(super) fn emit(&mut self, progress: Progress<durable::Value>) {
-        self.run.progress.push(progress);
-        self.run.progress.keep_last(PROGRESS_MAX);
     }
 
     pub(super) fn record(&mut self, id: &Id, result: Recorded) {
@@ -234,7 +237,8 @@ impl Turn<'_> {
             child,
             mut mark,
             is_inserted: was_inserted,
-            attempts: Attempts { lost, .. },
+            has_progress,
+            attempts: Attempts { lost, is_discarded, .. },
             ..
         } = self.close(id, result.is_ok()).unwrap_or_else(|| Pending::new(id));
         // The build that has begun it knew its place, even if this one lacks an operation before it.
@@ -243,6 +247,8 @@ impl Turn<'_> {
         mark.is_refused = failures + lost == 0
             && !id.past.is_used
             && result.as_ref().is_err_and(|failure| failure.again == Again::Refused);
+        mark.has_progress =
+            has_progress && !is_discarded && result.is_ok() && self.run.policy().records_facts;
         mark.lost = lost;
         mark.child = child;
         // An earlier attempt of a transaction may have had its keys in another order.
@@ -324,6 +330,7 @@ impl Turn<'_> {
 
     /// The operations that it keeps give up their permits.
     pub(super) fn abandon_unless(&mut self, is_kept: impl Fn(&Pending) -> bool) {
+        self.run.withdraw_calls(self.cx);
         let abandoned = self.run.pending.iter().filter(|(_, pending)| !is_kept(pending));
         for id in Vec::from_iter(abandoned.map(|(name, pending)| pending.id(name))) {
             self.close(&id, false);
@@ -343,4 +350,3 @@ fn storable(id: &Id, cx: &mut Cx<Server>) -> Pending {
 
 /// A turn stores no further report after this much. The last may be of the largest size.
 pub(super) const BATCH_BYTES: usize = 64 << 10;
-const PROGRESS_MAX: u64 = 100_000;

@@ -93,24 +93,10 @@ fn each_call_takes_effect_once_through_crashes_and_exactly_those_that_the_functi
             let completed =
                 site.execute_all(0..20, case).await.iter().filter(|result| result.is_ok()).count();
             assert_eq!(site.busy().await, completed as u64);
-            assert!(if case == SLOW { completed > 10 } else { completed < 10 }, "{completed}");
+            assert!(if case == SLOW { completed >= 10 } else { completed < 10 }, "{completed}");
             Ok(())
         });
     }
-}
-
-#[test]
-fn a_terminated_run_keeps_its_sent_call_for_a_resume() {
-    on_strict(debit, defaults, async |site, _| {
-        site.begin("first", SLOW).await;
-        site.begin("a", SLOW).await;
-        site.world.run_for(SECOND / 2).await;
-        site.with(async |store| run(&store, "a").terminate().await).await?;
-        assert_eq!((site.after(5, "a").await.status, site.busy().await), (Status::Terminated, 2));
-        site.with(async |store| run(&store, "a").resume().await).await?;
-        assert_eq!((site.result("a").await?, site.busy().await), (String::new(), 2));
-        Ok(())
-    });
 }
 
 #[test]

@@ -20,6 +20,9 @@ pub(super) fn run_info(kind: &str, key: &str, summary: Summary) -> RunInfo {
     (info.restarts, info.is_cancelling) = (summary.restarts, summary.is_cancelling);
     (info.reason, info.parent) = (summary.reason, summary.parent.map(unprefixed));
     (info.queue, info.schedule) = (summary.queue, summary.timetable.map(schedule_info));
+    if let Some(run) = summary.awaited_run {
+        info.reason.get_or_insert_with(|| format!("it waits until `{}` lets it go on", unprefixed(run)));
+    }
     match summary.outcome {
         Some(Ok(result)) => info.result = Some(result.to_string()),
         Some(Err(failure)) => info.reason = Some(failure.to_string()),

@@ -1,0 +1,92 @@
+//! The calls that a run sends as messages. A withdrawal may come too late, so only the answer tells whether a call took effect.
+
+use durable::{Answered, DurableCx, PreparedCall};
+use genserver::Cx;
+use netkernel::host;
+
+use super::Server;
+use super::plans::refusal;
+use super::turn::Turn;
+use crate::format::error::Error;
+use crate::format::features::Features;
+use crate::format::journal::Id;
+use crate::format::pending::{Pending, State};
+use crate::format::rewind::Resume;
+
+impl Server {
+    /// If the function still wants such a call, as it does in an undo action, it makes the call again.
+    pub(super) fn withdraw_calls(&self, cx: &mut Cx<Self>) {
+        for pending in self.pending.values() {
+            withdraw(pending, cx);
+        }
+    }
+
+    /// Only the function can record a reply. Until then a plan would miss that call, which may have undone what it repeats.
+    pub(super) fn check_calls_recorded(&self, choices: &Resume) -> Result<(), Error> {
+        match self.pending.iter().find(|(_, pending)| pending.is_sent()) {
+            Some((name, _)) if self.check_open().is_err() && !choices.repeated.is_empty() => {
+                Err(refusal(&format!(
+                    "its call `{name}` may have taken effect, and is not recorded yet: resume it without `repeat` first"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Turn<'_> {
+    pub(super) fn send_call(&mut self, id: &Id, call: PreparedCall) {
+        // A cancellation that has overtaken this report has found nothing to withdraw.
+        let cancelled = self.shared.as_ref().map(|shared| shared.replay.to_cancel()).unwrap_or_default();
+        if cancelled.iter().any(|cancelled| cancelled.name == id.name) {
+            return;
+        }
+        host::reached("a call is sent as a message");
+        let ticket = host::random();
+        self.pending(id).set_state(State::CallSent { ticket, callee: Some(call.key()) });
+        self.cx.send_call(call, ticket);
+    }
+
+    /// The function has dropped the operation.
+    pub(super) fn withdraw_call(&mut self, id: &Id) {
+        if let Some(pending) = self.run.pending.get(&id.name) {
+            withdraw(pending, self.cx);
+        }
+    }
+
+    /// Returns whether an operation waits for it. A call that was withdrawn does not count as an attempt.
+    pub(super) fn store_answer(&mut self, answer: &Answered) -> bool {
+        let is_answered = |pending: &Pending| match pending.state() {
+            State::CallSent { ticket, .. } => ticket == answer.ticket,
+            _ => false,
+        };
+        let Some((name, pending)) = self.run.pending.iter_mut().find(|(_, pending)| is_answered(pending))
+        else {
+            return false;
+        };
+        if !answer.is_withdrawn() {
+            pending.set_state(State::CallAnswered(answer));
+        } else if pending.failures > 0 || pending.attempts.ticket.is_some() {
+            pending.set_state(State::Ready);
+        } else {
+            let id = pending.id(name);
+            self.close(&id, false);
+        }
+        true
+    }
+
+    pub(super) fn is_sent(&self, id: &Id) -> bool {
+        self.run.pending.get(&id.name).is_some_and(|pending| pending.is(id) && pending.is_sent())
+    }
+}
+
+fn withdraw(pending: &Pending, cx: &mut Cx<Server>) {
+    let State::CallSent { ticket, callee } = pending.state() else { return };
+    // Release 0.1.4 has recorded the key only in a text, after the message's tag. If that was cut, the withdrawal may find nothing.
+    let callee = callee.or_else(|| Some(pending.target()?.split_once(' ')?.1));
+    if let Some(callee) = callee
+        && Features::of(cx).sent_calls
+    {
+        cx.withdraw_call(callee, ticket);
+    }
+}
