@@ -53,6 +53,8 @@ enum Data {
     Value(Value),
     /// JSON text that is printed verbatim, because a [`Value`] rounds large numbers.
     Json(String),
+    /// The command has printed it.
+    Printed,
 }
 
 impl Answer {
@@ -82,6 +84,11 @@ impl Answer {
         Self { data: None, text: text.into(), is_failure: false }
     }
 
+    /// The result of a command that has printed its answer itself.
+    pub(crate) fn printed() -> Self {
+        Self { data: Some(Data::Printed), text: String::new(), is_failure: false }
+    }
+
     /// Prints it.
     ///
     /// # Errors
@@ -90,6 +97,7 @@ impl Answer {
     /// [`AlreadyReported`].
     pub(crate) fn print(&self, format: Format) -> Result<()> {
         let printed = match (format, &self.data) {
+            (_, Some(Data::Printed)) => Ok(()),
             (Format::Text, _) => print_text(&self.text),
             (Format::Json, None) => print_document(&json!({"ok": true})),
             (Format::Json, Some(Data::Value(document))) => print_document(document),

@@ -13,7 +13,7 @@ use clap::{Args, Subcommand, value_parser};
 use clusterluck::control::{self, PAGE_ITEMS_MAX, RUNS_MAX, RunChange, RunFilter};
 use clusterluck::workflow::{Overlap, Status};
 
-pub(crate) use self::bulk::default_id;
+pub(crate) use self::bulk::named_page;
 use self::bulk::{Change, Filter, Target};
 use self::documents::{Changed, Retried, Runs, Shown};
 use self::queues::Queue;

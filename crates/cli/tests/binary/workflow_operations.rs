@@ -244,9 +244,10 @@ impl Operator<'_> {
         assert_eq!(self.data("durable get wallets acme").await["state"], 7);
 
         let rewind = "workflow rewind jobs --since 2h --prefix acme/0 --to debit --yes";
-        for (flags, changed, debits) in [("", 1, 8), ("", 0, 8), (" --command-id second", 1, 9)] {
+        let named = " --command-id ticket";
+        for (flags, changed, debits) in [("", 1, 8), ("", 1, 9), (named, 1, 10), (named, 0, 10)] {
             let answer = self.run(&format!("{rewind}{flags}")).await;
-            assert_eq!(answer.success, changed == 1, "{}", answer.out);
+            assert!(answer.success, "{}", answer.out);
             assert_eq!(answer.document()["data"]["already_changed"], 1 - changed);
             self.data("workflow result jobs acme/0").await;
             assert_eq!(self.data("durable get wallets acme").await["state"], debits);

@@ -57,8 +57,8 @@ pub struct ChangeRuns {
 pub struct ChangeRunsOnce {
     /// The page.
     pub change: ChangeRuns,
-    /// The id of the command.
-    pub id: String,
+    /// The id of the command. Without one it differs from [`ChangeRuns`] only in that release 0.1.4 rejects it.
+    pub id: Option<String>,
 }
 
 /// What to do with each run.
@@ -94,6 +94,8 @@ pub struct RunsChanged {
     pub next: Option<String>,
     /// Those of the unchanged runs that the same command had changed before it was repeated.
     pub already_changed: u64,
+    /// The next page has no runs, and only finishes the command. Until then, a repetition skips the runs that it has changed.
+    pub is_finishing: bool,
 }
 
 /// Counts runs by status. The answer has each status with its count, which stops at [`RUNS_MAX`](crate::RUNS_MAX).

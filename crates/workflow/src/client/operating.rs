@@ -27,10 +27,10 @@ impl<I, O> Run<I, O> {
         self.control(Control::Retry)
     }
 
-    /// Resumes a run that is paused for a divergence, or for a saga that could not undo its work. **Read its reason and its journal first.**
+    /// Resumes a run that is paused for a divergence, a lost call, or a saga that could not undo its work. **Read its reason and its journal first.**
     ///
     /// An effect may then be repeated, or stay uncompensated. It accepts only that reason, so the run may pause again for another.
-    /// The journal records it. A [resume](Self::resume) accepts nothing.
+    /// The journal records it, except that a lost call simply counts as not made. A [resume](Self::resume) accepts nothing.
     /// The result is `false` unless the run is [acceptable](crate::Summary::is_acceptable), which needs version 3 of the store.
     pub fn accept(&self) -> Command<bool> {
         self.control(Control::Accept)

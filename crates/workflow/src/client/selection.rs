@@ -58,6 +58,8 @@ pub struct Selection {
 enum Begun {
     /// With the id of its [`Registration`].
     Registered(u64),
+    /// It has handled all runs. Its caller may have vanished meanwhile, so it finishes only with a further, empty page.
+    Finishing(u64),
     /// It has deleted every run with the prefix so far.
     Erasure,
 }
@@ -92,6 +94,10 @@ impl Selection {
     /// [`Error::Invalid`] for any other text.
     pub fn after(self, cursor: &str) -> Result<Self, Error> {
         let malformed = || Error::invalid("the cursor is not one of a selection");
+        if let Some(id) = cursor.strip_prefix('f') {
+            let begun = Some(Begun::Finishing(id.parse().map_err(|_| malformed())?));
+            return Ok(Self { position: None, begun, ..self });
+        }
         let (begun, position) = match cursor.strip_prefix('c').and_then(|rest| rest.split_once(':')) {
             None => (None, cursor),
             Some(("", position)) => (Some(Begun::Erasure), position),
@@ -104,12 +110,20 @@ impl Selection {
     /// Where the next page begins. `None` at the end.
     #[must_use]
     pub fn cursor(&self) -> Option<String> {
-        let position = self.position.as_ref()?;
-        Some(match self.begun {
-            None => position.to_string(),
-            Some(Begun::Erasure) => format!("c:{position}"),
-            Some(Begun::Registered(id)) => format!("c{id}:{position}"),
-        })
+        match (self.begun, &self.position) {
+            (Some(Begun::Finishing(id)), _) => Some(format!("f{id}")),
+            (_, None) => None,
+            (None, Some(position)) => Some(position.to_string()),
+            (Some(Begun::Erasure), Some(position)) => Some(format!("c:{position}")),
+            (Some(Begun::Registered(id)), Some(position)) => Some(format!("c{id}:{position}")),
+        }
+    }
+
+    /// Whether the next page has no runs, and only finishes the command.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_finishing(&self) -> bool {
+        matches!(self.begun, Some(Begun::Finishing(_)))
     }
 
     /// The keys that match among the next `limit` runs, which may be none. `None` at the end.
@@ -156,7 +170,7 @@ impl Selection {
         Ok(tally)
     }
 
-    /// Like [`apply`](Self::apply), for the [next page](Self::next_page). Returns false at the end.
+    /// Like [`apply`](Self::apply), for the [next page](Self::next_page). Returns false at the end. The last page may be empty.
     ///
     /// # Errors
     ///
@@ -169,6 +183,10 @@ impl Selection {
     ) -> Result<bool, Error> {
         if self.filter.is_empty() && matches!(action, Action::Cancel | Action::Terminate | Action::Delete) {
             return Err(Error::invalid("the filter is empty, so this would end every run of the kind"));
+        }
+        if let Some(Begun::Finishing(id)) = self.begun {
+            self.finish(action, Some(id)).await;
+            return Ok(true);
         }
         let Some(position) = &self.position else { return Ok(false) };
         let is_first = position.is_first();
@@ -199,18 +217,25 @@ impl Selection {
         };
         self.begun = id.filter(|_| !action.is_dry_run()).map(Begun::Registered);
         self.change(keys, action, id.map(|id| CommandId::new(&id.to_string(), action)), tally).await?;
-        // After an error the caller would repeat a command that may count as finished.
-        if is_last
-            && !action.is_dry_run()
-            && let Err(error) = registration.finish(id).await
-        {
+        if is_last && !action.is_dry_run() {
+            match id {
+                Some(id) if action.repeats_effects() => self.begun = Some(Begun::Finishing(id)),
+                _ => self.finish(action, id).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// It returns no error, because the caller would then repeat a command that may count as finished.
+    async fn finish(&mut self, action: &Action, id: Option<u64>) {
+        self.begun = None;
+        if let Err(error) = Registration::of(&self.kind, &self.filter, action).finish(id).await {
             tracing::warn!(
                 kind = self.kind.name(),
                 error = error.to_string(),
                 "a bulk command has finished, but the next one like it may skip its runs"
             );
         }
-        Ok(())
     }
 
     async fn delete_page(

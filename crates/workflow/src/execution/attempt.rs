@@ -23,7 +23,7 @@ use crate::execution::step::Step;
 use crate::format::failure::{Again, Failure};
 use crate::format::journal::{Id, Sort};
 use crate::format::payload::Recorded;
-use crate::format::pending::{Pending, State};
+use crate::format::pending::{Pending, State, lost_call_reason};
 use crate::replay::{Begin, End};
 
 /// Makes one attempt. It is not generic, so that each step adds little code to a program.
@@ -118,6 +118,9 @@ impl Attempts<'_, '_> {
 
     async fn of_transaction(&self, id: &Id, pending: &Pending) -> Attempted {
         let execution = self.execution;
+        if pending.state() == State::CallLost {
+            return execution.stop(End::Paused(lost_call_reason(&id.name))).await;
+        }
         if let State::CallAnswered(answer) = pending.state() {
             let read = self.mail.as_ref().map(|mail| mail.read(execution, answer));
             return match read.unwrap_or_else(|| Err("it was a single call".to_owned())) {

@@ -1,7 +1,5 @@
 //! What makes a bulk command change each run once: its id, its message, and its record while it is unfinished.
 
-use std::collections::BTreeSet;
-
 use genserver::{Request, Wire};
 use serde::{Deserialize, Serialize};
 
@@ -61,16 +59,14 @@ impl Unfinished {
 }
 
 /// What an action does. Without the answers to a resume's questions, which an operator adds for the runs that have refused.
-fn effect(action: &Action) -> (&'static str, BTreeSet<&String>) {
+/// A `repeat` may be such an answer.
+fn effect(action: &Action) -> (&'static str, Option<&str>) {
     match action {
-        Action::Cancel => ("cancel", BTreeSet::new()),
-        Action::Terminate => ("terminate", BTreeSet::new()),
-        Action::Retry => ("retry", BTreeSet::new()),
-        Action::Delete => ("delete", BTreeSet::new()),
-        Action::Resume(choices) => match &choices.from {
-            Some(operation) => ("rewind", BTreeSet::from([operation])),
-            None => ("resume", BTreeSet::from_iter(&choices.repeated)),
-        },
+        Action::Cancel => ("cancel", None),
+        Action::Terminate => ("terminate", None),
+        Action::Retry => ("retry", None),
+        Action::Delete => ("delete", None),
+        Action::Resume(choices) => ("resume", choices.from.as_deref()),
     }
 }
 

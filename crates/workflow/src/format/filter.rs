@@ -42,6 +42,11 @@ impl Action {
     pub(crate) fn is_dry_run(&self) -> bool {
         matches!(self, Self::Resume(choices) if choices.is_dry_run)
     }
+
+    /// Whether it may repeat an effect that stands.
+    pub(crate) fn repeats_effects(&self) -> bool {
+        matches!(self, Self::Resume(choices) if choices.from.is_some() || !choices.repeated.is_empty())
+    }
 }
 
 impl Filter {

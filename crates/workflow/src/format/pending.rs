@@ -57,10 +57,19 @@ pub(crate) enum State<'a> {
     CallSent { ticket: u64, callee: Option<&'a str> },
     /// The function has yet to decode the answer.
     CallAnswered(&'a Answered),
+    /// A forced recovery has lost the call or its answer. Only an operator can find out which.
+    CallLost,
     /// It waits for the end of this run.
     ChildRunning { child: &'a str },
     /// Its child was cancelled, and has not ended yet.
     ChildCancelling { child: &'a str, since_ms: u64 },
+}
+
+/// The reason of the pause for [`State::CallLost`].
+pub(crate) fn lost_call_reason(name: &str) -> String {
+    format!(
+        "the call `{name}` or its answer was lost, so it may have taken effect: check its key, and reverse it if so; then `accept` counts it as not made"
+    )
 }
 
 /// What is known about the attempts of a pending operation, besides its failures.
@@ -95,6 +104,7 @@ enum SentCall {
     /// With the ticket that its answer will have.
     Sent(u64),
     Answered(Answered),
+    Lost,
 }
 
 impl Pending {
@@ -143,6 +153,7 @@ impl Pending {
                     State::CallSent { ticket: *ticket, callee: self.attempts.callee.as_deref() }
                 }
                 (Some(SentCall::Answered(answer)), _) => State::CallAnswered(answer),
+                (Some(SentCall::Lost), _) => State::CallLost,
                 (None, Some(ticket)) if !ticket.is_granted => State::Queued(ticket),
                 (None, _) => State::Ready,
             },
@@ -172,6 +183,7 @@ impl Pending {
                 self.attempts.callee = callee.map(str::to_owned);
             }
             State::CallAnswered(answer) => self.attempts.call = Some(SentCall::Answered(answer.clone())),
+            State::CallLost => self.attempts.call = Some(SentCall::Lost),
             State::ChildRunning { child } => {
                 self.set_ms = None;
                 self.child = Some(child.to_owned());
@@ -191,7 +203,7 @@ impl Pending {
     /// Whether it may take effect whatever its run does.
     pub(crate) fn is_sent(&self) -> bool {
         match self.state() {
-            State::CallSent { .. } => true,
+            State::CallSent { .. } | State::CallLost => true,
             State::CallAnswered(answer) => !answer.has_failed(),
             _ => false,
         }
@@ -250,6 +262,6 @@ impl Pending {
 
     /// Whether the server continues it, so that the function need not run.
     pub(crate) fn is_parked(&self) -> bool {
-        !matches!(self.state(), State::Ready | State::CallAnswered(_))
+        !matches!(self.state(), State::Ready | State::CallAnswered(_) | State::CallLost)
     }
 }

@@ -50,11 +50,7 @@ impl HandleCall<IfMatching> for Server {
             return reply.send(Ok(None));
         }
         // Release 0.1.4 sends no id, and with such a filter it finds a run again under its new status.
-        if let Action::Resume(choices) = &action
-            && filter.spans_statuses()
-            && (choices.from.is_some() || !choices.repeated.is_empty())
-            && !self.extras.resumed.is_empty()
-        {
+        if action.repeats_effects() && filter.spans_statuses() && !self.extras.resumed.is_empty() {
             return reply.send(Err(Error::invalid(
                 "it was resumed or rewound before, perhaps by this command: if you do mean this run, add a status to the filter",
             )));

@@ -1,17 +1,19 @@
 //! The calls that a run sends as messages. A withdrawal may come too late, so only the answer tells whether a call took effect.
 
-use durable::{Answered, DurableCx, PreparedCall};
+use durable::{Answered, DurableCall, DurableCx, PreparedCall};
 use genserver::Cx;
 use netkernel::host;
 
-use super::Server;
 use super::plans::refusal;
 use super::turn::Turn;
+use super::{Phase, Server, run_at};
 use crate::format::error::Error;
 use crate::format::features::Features;
 use crate::format::journal::Id;
-use crate::format::pending::{Pending, State};
+use crate::format::payload::Payload;
+use crate::format::pending::{Pending, State, lost_call_reason};
 use crate::format::rewind::Resume;
+use crate::format::wire::Describe;
 
 impl Server {
     /// If the function still wants such a call, as it does in an undo action, it makes the call again.
@@ -19,6 +21,22 @@ impl Server {
         for pending in self.pending.values() {
             withdraw(pending, cx);
         }
+    }
+
+    /// Sends a [`marker`] after each call that has no answer yet. Its ticket is the complement of the call's.
+    pub(super) fn check_calls(&self, cx: &mut Cx<Self>) {
+        for (callee, ticket) in self.pending.values().filter_map(unanswered) {
+            if let Some(marker) = marker(callee, cx).and_then(|marker| marker.prepared()) {
+                cx.send_call(marker, !ticket);
+            }
+        }
+    }
+
+    /// The lost call for which the run is paused.
+    pub(super) fn lost_call(&self) -> Option<Id> {
+        let Phase::Paused { reason, .. } = &self.phase else { return None };
+        let mut lost = self.pending.iter().filter(|(_, pending)| pending.state() == State::CallLost);
+        lost.find(|(name, _)| lost_call_reason(name) == *reason).map(|(name, pending)| pending.id(name))
     }
 
     /// Only the function can record a reply. Until then a plan would miss that call, which may have undone what it repeats.
@@ -62,7 +80,7 @@ impl Turn<'_> {
         };
         let Some((name, pending)) = self.run.pending.iter_mut().find(|(_, pending)| is_answered(pending))
         else {
-            return false;
+            return self.store_marker_answer(answer);
         };
         if !answer.is_withdrawn() {
             pending.set_state(State::CallAnswered(answer));
@@ -75,9 +93,35 @@ impl Turn<'_> {
         true
     }
 
+    /// Returns whether it shows that a call is lost.
+    fn store_marker_answer(&mut self, answer: &Answered) -> bool {
+        for pending in self.run.pending.values_mut() {
+            let call = unanswered(pending).filter(|(_, ticket)| answer.ticket == !ticket);
+            let Some(marker) = call.and_then(|(callee, _)| marker(callee, self.cx)) else { continue };
+            // Such an answer has not waited in the inbox.
+            if answer.is_withdrawn() || matches!(marker.reply_in(answer), Err(durable::Error::Overloaded)) {
+                return false;
+            }
+            pending.set_state(State::CallLost);
+            return true;
+        }
+        false
+    }
+
     pub(super) fn is_sent(&self, id: &Id) -> bool {
         self.run.pending.get(&id.name).is_some_and(|pending| pending.is(id) && pending.is_sent())
     }
+}
+
+/// A call that changes no key, whatever its kind. A key answers its calls in order, so an earlier one that it passes is lost.
+fn marker(callee: &str, cx: &Cx<Server>) -> Option<DurableCall<Result<Payload, Error>>> {
+    Some(run_at(callee, cx)?.call(Describe))
+}
+
+/// The `kind/key` and the ticket of a call that waits for its answer. Only version 4 of the store records both.
+fn unanswered(pending: &Pending) -> Option<(&str, u64)> {
+    let State::CallSent { ticket, callee } = pending.state() else { return None };
+    Some((callee?, ticket))
 }
 
 fn withdraw(pending: &Pending, cx: &mut Cx<Server>) {

@@ -262,7 +262,7 @@ impl Server {
             is_cancelling: self.is_cancelled,
             parent: self.parent.as_ref().and_then(|parent| parent.run.key()).map(ToString::to_string),
             warning: self.checks.warning.clone(),
-            is_acceptable: self.is_acceptable(),
+            is_acceptable: self.is_acceptable() || self.lost_call().is_some(),
             queue: self.awaited_queue().map(str::to_owned),
             awaited_run: self.awaited_starter().and_then(|(run, _)| run.key()).map(ToString::to_string),
             timetable: self.extras.timetable.as_deref().cloned(),

@@ -17,6 +17,10 @@ use crate::format::rewind::Resume;
 impl Server {
     /// Returns false unless the run is paused for something that can be accepted.
     pub(super) async fn accept(&mut self, cx: &mut Cx<Self>) -> bool {
+        if let Some(call) = self.lost_call() {
+            self.change(cx, |mut turn| turn.close(&call, false));
+            return self.retry(cx).await;
+        }
         let Some(reason) = self.acceptable_reason() else { return false };
         let result = Payload::of(reason).map_err(Failure::from);
         let concern = self.checks.concern.take();
@@ -50,10 +54,12 @@ impl Server {
     pub(super) fn terminate(&mut self, cx: &mut Cx<Self>) {
         let warning =
             self.acceptable_reason().map(|reason| format!("it was paused when it was terminated: {reason}"));
-        let abandoned = self.open_operations();
+        let mut abandoned = self.open_operations();
         self.terminate_children(cx);
         self.end(Err(Failure::terminated()), cx);
         if Features::of(cx).concerns {
+            // A child stays pending until it has its entry, and a turn has no room for a thousand copies.
+            abandoned.retain(|name, _| self.pending.get(name).is_none_or(|pending| pending.child.is_none()));
             self.checks.waits = abandoned;
         }
         if let Some(warning) = warning {

@@ -98,6 +98,7 @@ impl Server {
             Control::Cancel => self.cancel(cx).await,
             Control::Retry => {
                 self.check_children(cx);
+                self.check_calls(cx);
                 self.retry(cx).await
             }
             Control::Accept => self.accept(cx).await,

@@ -60,8 +60,9 @@ pub(super) fn declarations(definition: &Definition) -> Declarations {
 }
 
 impl Server {
-    /// A node has started with this declaration. It replaces another one only if more members share it. Returns whether the
-    /// schedule is new.
+    /// A node has started with this declaration. Returns whether the schedule is new.
+    ///
+    /// It replaces another declaration only if more members share it. A first one fails until enough members have one, and is retried.
     pub(super) async fn declare(
         &mut self,
         schedule: Schedule,
@@ -70,8 +71,12 @@ impl Server {
         cx: &mut Cx<Self>,
     ) -> Result<bool, Error> {
         let declared = Declaration::Schedule(schedule.clone(), input.clone(), overlap);
+        let is_set = matches!(self.phase, Phase::Scheduled(_));
         let is_new = match self.stored_declaration() {
             Some(stored) if stored != declared => false,
+            None if !has_enough_votes(is_set, cx).await => {
+                return Err(Error::invalid("too few members declare it"));
+            }
             _ => self.schedule((schedule, input), Some(overlap), cx)?,
         };
         self.follow_declarations(cx).await;
@@ -83,16 +88,11 @@ impl Server {
     }
 
     /// Adopts the declaration that most of the running members have. In a tie the stored one stays. Returns false if most have
-    /// none, so that no run is due. Below version 4 of the store only this node counts.
+    /// none, so that no run is due.
     pub(super) async fn follow_declarations(&mut self, cx: &mut Cx<Self>) -> bool {
         let Some(stored) = self.stored_declaration() else { return true };
-        let definition = definition(cx);
         let key = cx.key().to_owned();
-        let survey = if Features::of(cx).surveys {
-            Survey::take(&definition.store, &[KIND_PREFIX, &definition.name].concat(), Some(&key)).await
-        } else {
-            Survey { answers: vec![(cx.system().node().clone(), declarations(&definition))], silent: 0 }
-        };
+        let survey = survey(cx).await;
         let groups = survey.groups(&key);
         if groups.len() > 1 || survey.silent > 0 {
             cx.remind(REVIEW, REVIEW_PAUSE, Link::Review);
@@ -228,6 +228,25 @@ impl Server {
         }
         true
     }
+}
+
+/// What the members declare for this key. Below version 4 of the store only this node counts.
+async fn survey(cx: &mut Cx<Server>) -> Survey {
+    let definition = definition(cx);
+    let key = cx.key().to_owned();
+    if Features::of(cx).surveys {
+        Survey::take(&definition.store, &[KIND_PREFIX, &definition.name].concat(), Some(&key)).await
+    } else {
+        Survey { answers: vec![(cx.system().node().clone(), declarations(&definition))], silent: 0 }
+    }
+}
+
+/// A first declaration needs half of the members. In a tie, a schedule that a program has set stays.
+async fn has_enough_votes(is_set: bool, cx: &mut Cx<Server>) -> bool {
+    let Survey { answers, silent } = survey(cx).await;
+    let declaring = answers.iter().filter(|(_, declared)| declared.0.contains_key(cx.key())).count();
+    let others = answers.len() + silent - declaring;
+    if is_set { declaring > others } else { declaring >= others }
 }
 
 const REVIEW: &str = "review";

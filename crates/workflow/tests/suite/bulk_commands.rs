@@ -175,6 +175,40 @@ fn a_named_command_changes_a_run_once_whatever_its_filter_and_answers() {
 }
 
 #[test]
+fn a_repeat_that_answers_a_question_makes_no_new_command() {
+    at_both_versions(|store, ran| async move {
+        execute_all(&store, 99).await;
+        let first = Resume::new().repeat("charge");
+        for (choices, skipped) in [(first.clone(), 0), (first.repeat("failed:charge"), RUNS)] {
+            let named = flows(&store).matching(recent()).command_id("ticket");
+            assert_eq!(named.apply(&Action::Resume(choices)).await?.already_changed, skipped);
+            pass(1).await;
+        }
+        assert_each_ran(&ran, 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_rewind_has_not_finished_if_its_caller_has_vanished_during_its_last_runs() {
+    at_both_versions(|store, ran| async move {
+        execute_all(&store, 0).await;
+        let mut vanished = flows(&store).matching(recent());
+        vanished.apply_to_page(&rewind(), 99, &mut Tally::default()).await?;
+        pass(1).await;
+        let mut repeated = flows(&store).matching(recent());
+        repeated.apply_to_page(&rewind(), 99, &mut Tally::default()).await?;
+        pass(1).await;
+        assert_each_ran(&ran, 2);
+
+        let last_page = flows(&store).matching(recent()).after(&repeated.cursor().unwrap())?;
+        assert_eq!(last_page.apply(&rewind()).await?, Tally::default());
+        assert_eq!(apply(&store, recent(), &rewind()).await?, (RUNS, 0, 0));
+        Ok(())
+    });
+}
+
+#[test]
 fn a_lenient_run_that_gets_its_label_again_is_cancelled_once() {
     async fn stubborn(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         for _ in 0..3 {

@@ -60,6 +60,22 @@ fn a_canary_is_reported_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn a_canary_adds_no_schedule_and_takes_over_none_that_a_program_has_set() {
+    for is_set in [true, false] {
+        on_three(defaults, move |site, ran| async move {
+            if is_set {
+                let times = Schedule::every(5 * SECOND);
+                site.with(async move |store| run(&store, "purge").start_on(&times, &90).await).await?;
+            }
+            deploy(&site, "n3", declared(&ran, purge, TYPO)).await;
+            assert_eq!(inputs(&site, &ran).await, vec!["90"; if is_set { 2 } else { 0 }]);
+            assert_eq!(site.with(async |store| run(&store, "purge").describe().await).await.is_ok(), is_set);
+            Ok(())
+        });
+    }
+}
+
+#[test]
 fn a_schedule_changes_with_the_majority_of_a_rolling_deploy_and_of_its_rollback() {
     for (old, before) in [(STABLE, &["90", "90"][..]), (RARE, &[]), (defaults, &[])] {
         on_three(old, move |site, ran| async move {
@@ -68,8 +84,8 @@ fn a_schedule_changes_with_the_majority_of_a_rolling_deploy_and_of_its_rollback(
             {
                 deploy(&site, node, declared(&ran, purge, settings)).await;
                 assert_eq!(inputs(&site, &ran).await, expected, "{node}");
-                assert_warned(&site.after(0, "purge").await, Warning::DISAGREEMENT);
             }
+            assert_warned(&site.after(0, "purge").await, Warning::DISAGREEMENT);
             Ok(())
         });
     }

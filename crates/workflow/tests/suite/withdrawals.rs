@@ -103,6 +103,7 @@ enum Order {
     Cancel,
     Terminate,
     Resume,
+    Retry,
     Delete,
 }
 
@@ -113,6 +114,7 @@ async fn give(store: &Store, key: &str, order: Order) -> Result<(), workflow::Er
         Order::Cancel => run.cancel().await.map(drop),
         Order::Terminate => run.terminate().await.map(drop),
         Order::Resume => run.resume().await.map(drop),
+        Order::Retry => run.retry().await.map(drop),
         Order::Delete => run.delete().await.map(drop),
     }
 }
@@ -311,33 +313,86 @@ fn calls_behind_a_failing_message_go_on_after_a_restore_and_can_be_withdrawn() {
     });
 }
 
+/// Returns the node that does not have the fund, the one that has its only copy, and keys of runs on the former.
+async fn on_two_nodes(world: &World) -> (Site, [&'static str; 2], Vec<&'static str>) {
+    let site = Site::start(world, 2, (payouts(), shards(2).copies(1)), None).await.unwrap();
+    world.run_for(60 * SECOND).await;
+    let callee = site.with(async |store| fund(&store).inspect().await).await.unwrap().leader;
+    let nodes = if callee.as_str() == "n1" { ["n2", "n1"] } else { ["n1", "n2"] };
+    let mut elsewhere = Vec::new();
+    for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"] {
+        if site.leader_of(key).await == nodes[0] {
+            elsewhere.push(key);
+        }
+    }
+    assert!(elsewhere.len() > 2);
+    (site, nodes, elsewhere)
+}
+
+#[test]
+fn a_retry_does_not_take_a_call_that_waits_or_runs_for_lost() {
+    on_build(1, payouts(), async |site| {
+        start_backlog(&site, SLOW).await;
+        order_all(&site, Order::Retry, 30).await;
+        assert_eq!(paid(&site).await, keys());
+        assert_eq!(runs(&site, Status::Completed).await, keys());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_call_that_a_forced_recovery_has_lost_pauses_its_run_until_that_is_accepted() {
+    in_a_world(async |world| {
+        let (site, [caller, callee], keys) = on_two_nodes(&world).await;
+        for key in keys.iter().copied() {
+            site.on(caller, async move |app| give(&app.store, key, Order::Start(SLOW)).await).await??;
+        }
+        world.run_for(SECOND).await;
+        world.lose_disk(callee);
+        world.restart(callee);
+        world.run_for(30 * SECOND).await;
+        site.on(caller, async move |app| {
+            let store = &app.store;
+            store.recover_accepting_loss().await?;
+            pass(30).await;
+            for (key, orders, end) in [
+                (keys[1], [Order::Retry, Order::Terminate, Order::Resume], Status::Completed),
+                (keys[2], [Order::Cancel, Order::Retry, Order::Retry], Status::Cancelled),
+            ] {
+                for order in orders {
+                    give(store, key, order).await?;
+                    pass(1).await;
+                }
+                assert_eq!(run(store, key).describe().await?.status, Status::Paused);
+                assert!(run(store, key).accept().await?);
+                pass(5).await;
+                assert_eq!(run(store, key).describe().await?.status, end);
+            }
+            assert_eq!(fund(store).paid().await?, keys[..2]);
+            Ok::<_, workflow::Error>(())
+        })
+        .await??;
+        Ok(())
+    });
+}
+
 #[test]
 fn the_calls_of_runs_that_were_deleted_during_an_outage_do_not_run_after_it() {
     for is_delivered in [true, false] {
         in_a_world(move |world| async move {
-            let site = Site::start(&world, 2, (payouts(), shards(2).copies(1)), None).await?;
-            world.run_for(60 * SECOND).await;
-            let callee = site.with(async |store| fund(&store).inspect().await).await?.leader.to_string();
-            let caller = if callee == "n1" { "n2" } else { "n1" };
-            let mut elsewhere = Vec::new();
-            for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"] {
-                if site.leader_of(key).await == caller {
-                    elsewhere.push(key);
-                }
-            }
-            assert!(elsewhere.len() > 2);
+            let (site, [caller, callee], elsewhere) = on_two_nodes(&world).await;
             if !is_delivered {
-                world.kill(&callee);
+                world.kill(callee);
             }
             for order in [Order::Start(SLOW), Order::Delete] {
                 for key in elsewhere.iter().copied() {
                     site.on(caller, async move |app| give(&app.store, key, order).await).await??;
                 }
                 world.run_for(SECOND).await;
-                world.kill(&callee);
+                world.kill(callee);
             }
             world.run_for(30 * SECOND).await;
-            world.restart(&callee);
+            world.restart(callee);
             world.run_for(60 * SECOND).await;
             assert_eq!(paid(&site).await, [""; 0]);
             Ok(())

@@ -15,7 +15,7 @@ use crate::clock::{rfc_3339, typed_ms};
 use crate::commands::durable::documents::Json;
 use crate::commands::workflow::documents::{Queue, Queues, Runs, Shown};
 use crate::commands::workflow::queues::parsed_rate;
-use crate::commands::workflow::{Run, Search, checked, default_id, outcome, resume};
+use crate::commands::workflow::{Run, Search, checked, named_page, outcome, resume};
 use crate::render::json::each;
 
 /// A valid request.
@@ -79,7 +79,7 @@ impl Request {
                 };
                 let (kind, filter, after) =
                     (query.required("kind")?, query.filter()?, query.optional("after")?);
-                let id = query.optional("command_id")?.or_else(|| default_id(&action));
+                let id = query.optional("command_id")?;
                 Self::ChangeAll(
                     control::ChangeRuns { kind, filter, action, after, limit: limit(target)? },
                     id,
@@ -126,10 +126,8 @@ impl Request {
                 )?
             }
             Self::ChangeAll(command, id) => {
-                let answer = match id {
-                    Some(id) => {
-                        ask(session, member, &control::ChangeRunsOnce { change: command.clone(), id }).await?
-                    }
+                let answer = match named_page(&command, id.as_deref()) {
+                    Some(named) => ask(session, member, &named).await?,
                     None => ask(session, member, &command).await?,
                 };
                 let control::RunsChanged {

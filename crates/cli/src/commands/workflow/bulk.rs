@@ -12,7 +12,7 @@ use crate::client::Session;
 use crate::clock::{rfc_3339, typed_ms};
 use crate::commands::durable::ask;
 use crate::confirmation::Confirmation;
-use crate::output::Answer;
+use crate::output::{self, Answer};
 use crate::progress_bar::ProgressBar;
 use crate::render::text::{BAD, FAINT, count, counted, on_one_line, printable};
 
@@ -47,7 +47,7 @@ pub(crate) struct Target {
     key: Option<String>,
     #[command(flatten)]
     filter: Filter,
-    /// Names this command: runs that it has changed before are skipped. A second rewind or --repeat of the same runs needs a new one
+    /// Names this command, so that it skips the runs that it has changed before, even if it had finished
     #[arg(long, value_name = "ID", conflicts_with = "name", value_parser = NonEmptyStringValueParser::new())]
     command_id: Option<String>,
     #[command(flatten)]
@@ -136,20 +136,25 @@ impl Target {
             Change::Delete => RunsAction::Delete,
         };
         let command = control::ChangeRuns { kind, filter, action, after: None, limit: RUNS_AT_ONCE };
-        let is_named = command_id.is_some();
-        let id = command_id.or_else(|| default_id(&command.action));
-        let has_default_id = id.is_some() && !is_named;
-        apply(session, command, id, &mut tally).await.with_context(|| {
-            format!(
-                "stopped after at least {}{started}; repeat the command for the rest",
-                counted(tally.changed, "run")
-            )
-        })?;
+        let last_page =
+            apply(session, command, command_id.as_deref(), &mut tally).await.with_context(|| {
+                format!(
+                    "stopped after at least {}{started}; repeat the command for the rest",
+                    counted(tally.changed, "run")
+                )
+            })?;
         let text = tally_text(&tally, &if dry_run { format!("would {verb}") } else { past.to_owned() });
-        // Only the operator knows whether this was meant as a second command.
-        let is_in_doubt = has_default_id && tally.changed == 0 && tally.already_changed > 0;
-        let has_failed = tally.refused > 0 || is_in_doubt;
-        Ok(Answer::new(tally, text).failing(has_failed))
+        let has_failed = tally.refused > 0;
+        // It stays unfinished unless the operator has seen it succeed. After a refusal it is repeated with an answer.
+        Answer::new(tally, text).failing(has_failed).print(session.format)?;
+        if let Some(last_page) = last_page
+            && let Err(error) = ask(session, last_page).await
+        {
+            output::warn(&format!(
+                "the command has finished, but the next one like it may skip its runs: {error}"
+            ));
+        }
+        Ok(Answer::printed())
     }
 }
 
@@ -194,29 +199,32 @@ async fn matching(session: &Session, kind: &str, filter: &RunFilter) -> Result<u
     }
 }
 
-/// An operator whose terminal has died cannot know whether the command has finished. So all those that would repeat the same effects are
-/// one command, until the operator names another.
-pub(crate) fn default_id(action: &RunsAction) -> Option<String> {
-    let RunsAction::Resume(choices) = action else { return None };
-    (choices.from.is_some() || !choices.repeated.is_empty()).then(String::new)
+/// The request for a page that a node of release 0.1.4 must reject. It knows no ids, and with only times it would rewind runs twice.
+pub(crate) fn named_page(page: &control::ChangeRuns, id: Option<&str>) -> Option<control::ChangeRunsOnce> {
+    let control::ChangeRuns { filter, action, .. } = page;
+    let repeats_effects = matches!(action, RunsAction::Resume(choices) if choices.from.is_some() || !choices.repeated.is_empty());
+    let spans_statuses = filter.status.is_none() && filter.label.is_none() && !is_only_prefix(filter);
+    (id.is_some() || (repeats_effects && spans_statuses))
+        .then(|| control::ChangeRunsOnce { change: page.clone(), id: id.map(str::to_owned) })
 }
 
 fn is_only_prefix(filter: &RunFilter) -> bool {
     *filter == RunFilter { prefix: filter.prefix.clone(), ..RunFilter::default() }
 }
 
+/// Handles all runs. Returns the request that finishes the command, if it needs one.
 async fn apply(
     session: &Session,
     mut command: control::ChangeRuns,
-    id: Option<String>,
+    id: Option<&str>,
     tally: &mut Tally,
-) -> Result<()> {
+) -> Result<Option<control::ChangeRuns>> {
     let mut bar = ProgressBar::new(session.format);
     loop {
         let done = tally.changed + tally.unchanged + tally.refused;
         bar.show(done, tally.matched, || format!("{} of {}", count(done), counted(tally.matched, "run")));
-        let page = match id.clone() {
-            Some(id) => ask(session, control::ChangeRunsOnce { change: command.clone(), id }).await?,
+        let page = match named_page(&command, id) {
+            Some(named) => ask(session, named).await?,
             None => ask(session, command.clone()).await?,
         };
         tally.changed += page.changed;
@@ -226,8 +234,8 @@ async fn apply(
         tally.refusals.extend(page.refusals.into_iter().map(|(key, reason)| Refusal { key, reason }));
         tally.refusals.truncate(SHOWN_MAX as usize);
         command.after = page.next;
-        if command.after.is_none() {
-            return Ok(());
+        if command.after.is_none() || page.is_finishing {
+            return Ok(page.is_finishing.then_some(command));
         }
     }
 }

@@ -172,8 +172,7 @@ document! {
         questions: Vec<String>,
     }
 
-    /// workflow resume, rewind, cancel, terminate and delete, with a filter. The exit code is 1 if a run has refused, or if a rewind
-    /// or `--repeat` without `--command-id` has only skipped runs.
+    /// workflow resume, rewind, cancel, terminate and delete, with a filter. The exit code is 1 if a run has refused.
     struct Tally {
         /// The runs that matched at the beginning.
         matched: u64,

@@ -52,7 +52,7 @@ impl DurableLayer {
         self: Arc<Self>,
         command: ChangeRunsOnce,
     ) -> Result<RunsChanged, Failure> {
-        self.change_page(command.change, Some(command.id)).await
+        self.change_page(command.change, command.id).await
     }
 
     async fn change_page(&self, command: ChangeRuns, id: Option<String>) -> Result<RunsChanged, Failure> {
@@ -71,6 +71,13 @@ impl DurableLayer {
             selection = selection.command_id(id);
         }
         let limit = limit.clamp(1, RUNS_MAX) as usize;
+        // A script that erases a tenant may name a workflow that no node runs any more.
+        if action == Some(Action::Delete)
+            && !self.is_spawned(&kind).await?
+            && self.selection(&kind, &filter, None)?.count().await.map_err(failure)? == 0
+        {
+            return Ok(RunsChanged::default());
+        }
         if let Some(action) = action {
             self.spawned(&kind).await?;
             selection.apply_to_page(&action, limit, &mut tally).await.map_err(failure)?;
@@ -83,6 +90,7 @@ impl DurableLayer {
             (tally.changed, tally.unchanged, tally.refused);
         changed.refusals = tally.refusals.into_iter().map(|(key, error)| (key, error.to_string())).collect();
         changed.already_changed = tally.already_changed;
+        changed.is_finishing = selection.is_finishing();
         changed.next = selection.cursor();
         Ok(changed)
     }

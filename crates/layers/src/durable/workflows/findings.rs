@@ -90,7 +90,13 @@ impl DurableLayer {
         // Release 0.1.4 does not say what it declares.
         let compares = self.service.status().is_some_and(|status| status.version >= 4);
         let mut findings = Vec::new();
-        for kind in self.workflow_kinds().await?.iter().filter(|kind| kind.has_keys) {
+        for kind in &self.workflow_kinds().await? {
+            if compares {
+                findings.extend(stuck::differing_schedules(&store, &kind.name).await);
+            }
+            if !kind.has_keys {
+                continue;
+            }
             let checked =
                 if kind.is_spawned { self.retrying(kind).await } else { self.abandoned(kind).await };
             // The store reports a failing index or a missing leader itself, and the other kinds can still be checked.
@@ -102,9 +108,6 @@ impl DurableLayer {
                 findings.extend(self.warned(&kind.name).await);
                 findings.extend(stuck::schedules(&store, &kind.name).await);
                 findings.extend(stuck::lost_request(&store, &kind.name).await);
-            }
-            if compares {
-                findings.extend(stuck::differing_schedules(&store, &kind.name).await);
             }
         }
         for queue in self.kinds_after(QUEUE_PREFIX).await? {
