@@ -33,7 +33,7 @@ pub struct Resume {
 pub struct Resumed {
     /// It is false if the run had neither ended nor paused.
     pub is_changed: bool,
-    /// The first 32 operations that run again if the function reaches them, in their recorded order.
+    /// The first 32 operations that run again if the function reaches them, in their recorded order. Those that it had dropped are last.
     pub repeated: Vec<String>,
     /// Those of them that get new idempotency keys.
     pub renewed: Vec<String>,

@@ -109,7 +109,8 @@ impl Workflow {
         act: impl Fn(&Id) -> Report,
     ) -> Result<T, Failure> {
         let name = begin.name.clone();
-        let recorded = perform(&self.execution, begin, |id, _| ready(act(id))).await;
+        // The box keeps the futures of sleeps, signals and children small.
+        let recorded = Box::pin(perform(&self.execution, begin, |id, _| ready(act(id)))).await;
         self.read(&name, recorded).await
     }
 

@@ -1,8 +1,8 @@
 //! Compensation: work that is undone if it fails.
 
 use std::fmt;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use netkernel::BoxFuture;
 
@@ -125,9 +125,36 @@ impl<'a> Saga<'a> {
         Ok(value)
     }
 
+    /// Like [`with_undo`](Self::with_undo), for an undo action that needs the result of `operation`.
+    ///
+    /// `undo` gets `None` if `operation` has failed or was dropped. **It may have taken effect regardless.**
+    ///
+    /// # Errors
+    ///
+    /// The failure of `operation`.
+    pub async fn with_undo_from<T, U>(
+        &self,
+        operation: impl Future<Output = Result<T, Failure>>,
+        undo: impl FnOnce(Option<T>) -> U + Send + 'a,
+    ) -> Result<T, Failure>
+    where
+        T: Clone + Send + 'a,
+        U: Future<Output = Result<(), Failure>> + Send + 'a,
+    {
+        let result = Arc::new(Mutex::new(None));
+        let for_undo = Arc::clone(&result);
+        let action = async move {
+            let value = locked(&for_undo).take();
+            undo(value).await
+        };
+        let value = self.with_undo(Box::pin(operation), action).await?;
+        *locked(&result) = Some(value.clone());
+        Ok(value)
+    }
+
     /// Registers an operation, or an `async` block of them, that runs only if the saga fails.
     ///
-    /// Prefer [`with_undo`](Self::with_undo), unless the action needs the result of its operation.
+    /// Prefer [`with_undo`](Self::with_undo) or [`with_undo_from`](Self::with_undo_from).
     ///
     /// Register it **before a step or child**, which may take effect and still fail. Register it **after a call or transaction**,
     /// which has no effect if it fails or loses a `select!`.
@@ -157,7 +184,8 @@ impl<'a> Saga<'a> {
         }
         let mut running = Running { saga: self, is_undoing: false };
         let number = execution.lock().replay.open_block(Role::Body);
-        let result = self.run_body(number, body).await;
+        // Without the box, this future would have room for `body` twice.
+        let result = self.run_body(number, Box::pin(body)).await;
         let mut unseen = execution.lock().replay.take_unseen_calls(number);
         let body = execution.lock().replay.trace.close(number);
         let (actions, undecided) = self.take_due_actions(&body.members);

@@ -161,7 +161,7 @@ impl Workflow {
     ) -> Result<T, Failure> {
         let name = name.into();
         // A cancellation reaches `body` itself, and must not drop the operations that it has made uncancellable.
-        match select(pin!(body), pin!(self.uncancellable(self.sleep(name.clone(), duration)))).await {
+        match select(Box::pin(body), pin!(self.uncancellable(self.sleep(name.clone(), duration)))).await {
             Either::Left((result, _)) => result,
             Either::Right((slept, _)) => {
                 slept?;

@@ -301,17 +301,28 @@ impl<'a> Planner<'a> {
         Vec::from_iter(BTreeSet::from_iter(unvoided.chain(dropped)))
     }
 
+    /// The effects without an entry that begin again, because the winner of their race does.
+    fn repeated_losers(&self) -> impl Iterator<Item = &Operation<'a>> {
+        let dropped = self.fates.range(UNRECORDED..).map(|(place, _)| &self.facts.operations[place]);
+        dropped.filter(|loser| {
+            loser.entry.sort.is_effect() && loser.is_forward() && self.fate(loser.end) != Fate::Kept
+        })
+    }
+
     /// Compensation is not listed, because it runs again only after another failure.
     fn report(&self, changed: &BTreeSet<usize>, renewed: &BTreeSet<usize>) -> Resumed {
         let entries = self.facts.history.entries();
         let is_listed = |place: &usize| {
             !self.compensation.actions.contains(place) && entries[*place].mark.undoes.is_none()
         };
-        let (signals, again): (Vec<_>, Vec<_>) =
+        let (signals, mut again): (Vec<_>, Vec<_>) =
             changed.iter().copied().filter(is_listed).partition(|place| entries[*place].sort == Sort::Signal);
-        let name = |place: &usize| entries[*place].name.clone();
+        again.extend(self.repeated_losers().map(|loser| loser.place));
+        let entry = |place: usize| entries.get(place).unwrap_or_else(|| self.facts.operations[&place].entry);
+        let name = |place: &usize| entry(*place).name.clone();
         let has_new_key = |place: &&usize| {
-            renewed.contains(place) && matches!(entries[**place].sort, Sort::Step | Sort::Child)
+            let is_renewed = renewed.contains(place) || self.fate(**place) == Fate::Renewed;
+            is_renewed && matches!(entry(**place).sort, Sort::Step | Sort::Child)
         };
         let deadlines = self.passed_deadlines().take(SHOWN_MAX);
         Resumed {

@@ -63,14 +63,16 @@ impl<'a> Planner<'a> {
                 self.fates.range(..=value.after).filter_map(|(place, _)| facts.operations.get(place));
             facts.ending.is_some() && earlier.any(|earlier| facts.follows(value, earlier))
         };
+        // It may be the reference of a payment that was refunded.
+        let is_undone = self.compensation.undone.contains(&value.place);
         let needs_it = |user: &Operation<'_>| match self.fate(user.place) {
             Fate::Kept if user.entry.sort == Sort::Sleep => !user.is_dropped() && !is_for_deadline,
             Fate::Kept => user.entry.sort.is_effect(),
             // A request with the same idempotency key should be the same request.
-            Fate::Repeated => user.entry.may_have_effect() && !is_for_deadline,
+            Fate::Repeated => user.entry.may_have_effect() && !is_for_deadline && !is_undone,
             Fate::Renewed => false,
         };
-        (is_for_deadline || follows_repeated()) && !facts.followers(value).any(needs_it)
+        (is_for_deadline || is_undone || follows_repeated()) && !facts.followers(value).any(needs_it)
     }
 
     /// Asks about a deadline that the run would miss at once, after it has repeated its effects.

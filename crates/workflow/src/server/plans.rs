@@ -6,13 +6,14 @@ use std::time::Duration;
 use durable::{DurableAddr, DurableCx};
 use futures_util::future::{join_all, try_join_all};
 use genserver::Cx;
+use genserver::cbor::Form;
 
 use super::{Phase, Server, now_ms, run_at};
 use crate::format::ending::{Dropped, Ending};
 use crate::format::error::Error;
 use crate::format::features::Features;
 use crate::format::journal::Entry;
-use crate::format::payload::Payload;
+use crate::format::payload::{BYTES_MAX, Payload};
 use crate::format::rewind::{Resume, Resumed, Rewind, SHOWN_MAX, for_parent};
 use crate::format::summary::{Status, Summary};
 use crate::format::wire::{Await, Control, Describe, KIND_PREFIX, ResumeInDetail};
@@ -30,7 +31,12 @@ impl Server {
             Some(running) => running.execution.lock().replay.ending(),
             None => None,
         };
-        self.checks.ending = ending.filter(|ending| Payload::of(ending).is_ok()).map(Box::new);
+        // A run without a result has room for a thousand dropped operations.
+        let bytes_max = if status == Status::Completed { BYTES_MAX } else { 2 * BYTES_MAX };
+        let fits = |ending: &Ending| {
+            Payload::unlimited(ending, Form::Compact).is_ok_and(|encoded| encoded.len() <= bytes_max)
+        };
+        self.checks.ending = ending.filter(fits).map(Box::new);
     }
 
     fn ending_by_termination(&self) -> Ending {

@@ -104,7 +104,11 @@ impl Turn<'_> {
                 self.store_piece(id, value.map(|(value, _)| value));
                 let _unless_the_step_was_dropped = turn.send(self.cx.committed());
             }
-            Report::Announced => self.pending(id).mark = id.mark.clone(),
+            Report::Announced => {
+                self.pending(id).mark = id.mark.clone();
+                // Each turn would write the copy of its input that a termination has left in the state.
+                self.run.checks.waits.retain(|name, abandoned| *name != id.name || !abandoned.is(id));
+            }
             Report::Withdrawn(Withdrawal::CancelChild) if self.cancel_child(id) => {}
             Report::Withdrawn(_) if self.is_sent(id) => self.withdraw_call(id),
             Report::Withdrawn(_) => drop(self.close(id, false)),

@@ -147,7 +147,10 @@ impl Turn<'_> {
         }
         let cancelled = replay.to_cancel();
         if !cancelled.is_empty() {
-            cancelled.iter().for_each(|id| self.cancel(id));
+            // A lenient run has only this turn. Any other asks for the next.
+            let stays = cancelled.iter().all(|id| id.policy.cancellation_stays);
+            let count = if stays { CANCELLED_AT_ONCE } else { cancelled.len() };
+            cancelled.iter().take(count).for_each(|id| self.cancel(id));
             return Next::Stay;
         }
         // This turn's reports may have changed what is pending.
@@ -350,3 +353,5 @@ fn storable(id: &Id, cx: &mut Cx<Server>) -> Pending {
 
 /// A turn stores no further report after this much. The last may be of the largest size.
 pub(super) const BATCH_BYTES: usize = 64 << 10;
+/// With the longest names, keys, targets and errors, they take about a third of what a turn may write.
+const CANCELLED_AT_ONCE: usize = 256;

@@ -1,8 +1,10 @@
 //! Large results, and many operations at once.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::try_join_all;
 use sim::SECOND;
-use workflow::{Kind, Retry, Status, Workflow};
+use workflow::{Failure, Kind, Resume, Retry, Status, Workflow};
 
 use super::flows::*;
 
@@ -75,6 +77,58 @@ fn the_state_stays_small_with_a_thousand_operations_and_they_survive_a_restart()
 }
 
 #[test]
+fn a_thousand_failing_steps_with_long_names_and_inputs_can_be_cancelled_and_resumed() {
+    async fn wide(wf: Workflow, _: Outside, count: u64) -> Outcome {
+        let row = BTreeMap::from_iter((0..9).map(|field| (format!("field {field}"), u64::MAX)));
+        let fail = |_| async { Err::<(), _>(Failure::new("e".repeat(256)).retry_after(900 * SECOND)) };
+        let steps = (0..count).map(|nth| wf.step(format!("{nth:0100}"), fail).input(&row));
+        try_join_all(Vec::from_iter(steps)).await.map(|_| String::new())
+    }
+    on_strict(wide, unchecked, async |site, _| {
+        let key: &str = "k".repeat(200).leak();
+        site.begin(key, 1_000).await;
+        assert_eq!(site.after(5, key).await.pending.len(), 1_000);
+        site.cancel(key).await;
+        assert_eq!(site.after(5, key).await.status, Status::Cancelled);
+        assert_eq!(site.resume(key, Resume::new().dry_run()).await?.count, 1_000);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_saga_and_a_timeout_do_not_multiply_the_size_of_a_future() {
+    async fn measure(wf: Workflow, _: Outside, _: u64) -> Outcome {
+        let saga = wf.saga();
+        let nested = saga.run(wf.timeout("deadline", 9 * SECOND, wf.sleep("wait", SECOND)));
+        let bytes = size_of_val(&nested);
+        nested.await.map(|()| bytes.to_string())
+    }
+    on_strict(measure, defaults, async |site, _| {
+        site.begin("a", 0).await;
+        let bytes: usize = site.result("a").await?.parse()?;
+        assert!(bytes < 4_096, "{bytes}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_termination_copies_no_child_into_the_state() {
+    async fn parent(wf: Workflow, Outside { flows, .. }: Outside, count: u64) -> Outcome {
+        wf.map("items", 0..count, 20, |_| wf.child("child", &flows, &0)).await?;
+        wf.signal("go").await
+    }
+    on_strict(parent, unchecked, async |site, _| {
+        site.begin("a", 20).await;
+        assert_eq!(site.after(5, "a").await.pending.len(), 20);
+        site.with(async |store| run(&store, "a").terminate().await).await?;
+        let stored =
+            site.with(async |store| store.kind::<()>("workflow:flows").key("a").inspect().await).await?;
+        assert!(stored.state.unwrap().bytes < 2_000);
+        Ok(())
+    });
+}
+
+#[test]
 fn map_keeps_its_bound_and_the_order_and_begins_nothing_after_a_failure() {
     async fn squares(wf: Workflow, Outside { ran, .. }: Outside, failing: u64) -> Outcome {
         let square = |item: u64| {
@@ -82,7 +136,7 @@ fn map_keeps_its_bound_and_the_order_and_begins_nothing_after_a_failure() {
             wf.step("square", move |_| async move {
                 let _running = ran.during(&failing.to_string());
                 pass(1 + item as u32 % 3).await;
-                if item == failing { Err(workflow::Failure::permanent("no")) } else { Ok(item * item) }
+                if item == failing { Err(Failure::permanent("no")) } else { Ok(item * item) }
             })
         };
         Ok(format!("{:?}", wf.map("items", 0..200, 7, square).await?))

@@ -142,4 +142,58 @@ fn a_saga_with_a_fallback_stays_undone_and_one_beside_the_failure_stays_done() {
     });
 }
 
+#[test]
+fn an_undo_action_gets_its_result_and_the_dry_run_lists_the_charge_that_has_timed_out() {
+    async fn collect(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let (wf, ran) = (&wf, &ran);
+        let saga = wf.saga();
+        let charges = async {
+            for invoice in 0..3_u64 {
+                let charge = wf.step("charge", move |step| async move {
+                    ran.note(&format!("charge={}", step.idempotency_key()));
+                    pass(if invoice == 2 && ran.count("fix bank") == 0 { 30 } else { 1 }).await;
+                    Ok(invoice)
+                });
+                let refund = move |payment: Option<u64>| match payment {
+                    Some(0) => act(wf, ran, "first"),
+                    Some(_) => act(wf, ran, "second"),
+                    None => act(wf, ran, "search"),
+                };
+                saga.with_undo_from(charge.input(&invoice), refund).await?;
+            }
+            Ok(String::new())
+        };
+        saga.run(wf.timeout("deadline", 9 * SECOND, charges)).await
+    }
+    on_strict(collect, defaults, async |site, ran| {
+        site.fail(&ran, "bank", 0).await;
+        assert_eq!(site.resume("a", Resume::new()).await?.renewed, ["charge"; 3]);
+        site.result("a").await?;
+        assert!(effects(&ran).starts_with("charge charge' charge'' search second first charge''' "));
+        assert_eq!(BTreeSet::from_iter(effects(&ran).split(' ')).len(), 9);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_reference_that_was_drawn_in_an_undone_block_is_drawn_again() {
+    async fn order(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let saga = wf.saga();
+        let charge = async {
+            let reference = wf.random("reference").await;
+            act(&wf, &ran, "charge").input(&reference).await
+        };
+        let body = async {
+            saga.with_undo(charge, act(&wf, &ran, "refund")).await?;
+            act(&wf, &ran, "ship").await.map(|()| String::new())
+        };
+        saga.run(body).await
+    }
+    on_strict(order, defaults, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["reference", "charge", "ship"]);
+        Ok(site.result("a").await.map(drop)?)
+    });
+}
+
 const ITEMS: u64 = 19;
