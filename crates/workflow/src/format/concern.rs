@@ -24,6 +24,8 @@ pub(crate) enum Concern {
     DroppedSaga,
     /// The function waits for a timer of tokio.
     Timer,
+    /// A resume has repeated an operation whose undo action may have been for its next use.
+    DoubtfulUndo,
 }
 
 impl Concern {

@@ -15,16 +15,22 @@ pub(crate) struct Ending {
     pub(crate) entries: usize,
     /// Why the function has failed. A `map` has a cause for each item that has failed.
     pub(crate) causes: Vec<Cause>,
-    /// The earlier failures that it still held when it got the last, as `join!` does. It may not have looked at them.
+    /// The earlier failures that it still held when it got a cause or a later one, as `join!` does. It may not have looked at them.
     pub(crate) held: Vec<Cause>,
+    /// Those of them, and the refused calls, that are in other branches than the cause.
+    pub(crate) beside: Vec<Cause>,
+    /// The sleeps that have ended after losing a race, in ascending order.
+    pub(crate) late_sleeps: Vec<usize>,
     /// The sagas that have failed, or have run during a failure, in the order of their ends.
     pub(crate) sagas: Vec<EndedSaga>,
     /// The sleeps that have won a race.
     pub(crate) timeouts: Vec<usize>,
-    /// The effects and deadlines that have lost one.
+    /// For such a sleep, the results that the losing branch had taken.
+    pub(crate) overtaken: Vec<(usize, Places)>,
+    /// The effects and deadlines that have lost a race.
     pub(crate) dropped: Vec<Dropped>,
     /// The undo actions whose marks do not say what they have reversed.
-    pub(crate) actions: Vec<Action>,
+    pub(crate) actions: Vec<EndedUndo>,
 }
 
 /// Where a failure comes from.
@@ -56,10 +62,13 @@ pub(crate) struct Dropped {
     pub(crate) entry: Entry,
     /// The place of the result that the function had just taken.
     pub(crate) winner: usize,
+    /// The highest place that it had taken. That is not the winner's if a resume has kept the winner.
+    #[serde(default)]
+    pub(crate) latest: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Action {
+pub(crate) struct EndedUndo {
     pub(crate) operations: Places,
     /// It is too long for a mark. `None` if the action has failed, or was dropped.
     pub(crate) reversed: Option<Vec<Uses>>,

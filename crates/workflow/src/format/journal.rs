@@ -228,6 +228,12 @@ impl Entry {
         }
     }
 
+    /// Whether it is a `now`, whose result is the time of its entry.
+    pub(crate) fn is_time(&self) -> bool {
+        self.sort == Sort::Value
+            && self.result.as_ref().is_ok_and(|value| value.decode() == Ok(self.ended_ms))
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.result.is_err() || self.is_refused()
     }

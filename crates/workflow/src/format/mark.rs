@@ -56,15 +56,21 @@ pub(crate) struct Mark {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) path: Option<Lengths>,
     /// The place of the latest result that the function had taken when the operation began. It needs version 4 of the store, as the
-    /// next three do. Without it, `undoes` may be a guess of release 0.1.4.
+    /// next five do. Without it, `undoes` may be a guess of release 0.1.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) taken: Option<usize>,
-    /// The place of the first signal before that which the function had not read.
+    /// Likewise without inserted operations, if that differs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) frontier: Option<usize>,
+    /// The place of the first signal before `taken` which the function had not read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unread: Option<usize>,
     /// The time of a `sleep_until`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) until_ms: Option<u64>,
+    /// For a `sleep_until`, the place of the last `now` that the function had taken. After a resume, places do not show that order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) time: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) receiver: Option<Receiver>,
 }

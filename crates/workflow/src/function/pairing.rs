@@ -1,6 +1,6 @@
 //! Which undo actions of a saga are due, in which order, and which uses of operations each reverses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::format::journal::Sort;
 use crate::format::mark::Uses;
@@ -18,6 +18,8 @@ pub(super) struct Reversal {
     pub(super) name: String,
     /// How many uses of the name had begun when the action was registered.
     pub(super) begun: u64,
+    /// How many results the function had taken then.
+    pub(super) round: usize,
     /// Whether the saga was running then.
     pub(super) was_running: bool,
 }
@@ -49,9 +51,10 @@ pub(super) fn pair(replay: &mut Replay, subjects: &[&Subject], body: &[Member]) 
     }
     let mut numbers = BTreeMap::new();
     for (name, (reversals, uses)) in &by_name {
-        numbers.insert(*name, reversed_numbers(replay, reversals, uses).map(Vec::into_iter));
+        numbers.insert(*name, reversed_numbers(replay, reversals, uses, body).map(Vec::into_iter));
         let begun = replay.history().uses(name);
         replay.trace.claimed.insert((*name).to_owned(), begun);
+        replay.trace.first_actions.remove(*name);
     }
     let mut pairings = Vec::new();
     for subject in subjects {
@@ -101,7 +104,12 @@ fn pair_block(replay: &mut Replay, block: u64, has_succeeded: bool) -> Pairing {
 /// For each action that names one operation, the number of the use that it reverses. `None` if that is ambiguous.
 ///
 /// An action between two uses may belong to either. So several uses are paired only if each has its action where the guide puts it.
-fn reversed_numbers(replay: &Replay, reversals: &[&Reversal], uses: &[&Member]) -> Option<Vec<u64>> {
+fn reversed_numbers(
+    replay: &Replay,
+    reversals: &[&Reversal],
+    uses: &[&Member],
+    body: &[Member],
+) -> Option<Vec<u64>> {
     let first = reversals[0];
     let claimed = replay.trace.claimed.get(&first.name).copied().unwrap_or(0);
     let before_saga = if first.was_running { 0 } else { first.begun.saturating_sub(claimed) };
@@ -111,6 +119,7 @@ fn reversed_numbers(replay: &Replay, reversals: &[&Reversal], uses: &[&Member]) 
         // It has not begun, or is misspelt.
         (0, []) => Some(Vec::new()),
         (1, []) => Some(vec![claimed; reversals.len()]),
+        (0, [_]) if may_precede_next_use(first, uses[0], body) => None,
         (0, [only]) => Some(vec![*only; reversals.len()]),
         // Before each use. The last action may be for one that has not begun.
         (0, [.., last]) if positions().take(all.len()).eq(all.iter().copied()) => {
@@ -124,4 +133,19 @@ fn reversed_numbers(replay: &Replay, reversals: &[&Reversal], uses: &[&Member]) 
         }
         _ => None,
     }
+}
+
+/// Whether the action follows the only use of a step or child, and the function has since only repeated what led to that use.
+/// The next round of a loop looks like that.
+fn may_precede_next_use(action: &Reversal, only: &Member, body: &[Member]) -> bool {
+    if action.begun <= only.nth || !matches!(only.sort, Sort::Step | Sort::Child) {
+        return false;
+    }
+    let later = &body[body.partition_point(|member| member.round < action.round)..];
+    if later.is_empty() || later.iter().any(|member| member.nth == 0) {
+        return false;
+    }
+    let earlier = body.iter().take_while(|member| member.round < only.round);
+    let earlier = BTreeSet::from_iter(earlier.map(|member| &member.name));
+    later.iter().all(|member| earlier.contains(&member.name))
 }

@@ -76,7 +76,7 @@ impl Undo<'_, '_> {
     /// Names an operation of the saga, in the current scope, whose effect the action reverses.
     ///
     /// If the name repeats, each use needs an action of its own: before a step or child, and after a call. Otherwise a resume asks
-    /// which uses were undone. [`Saga::with_undo`] has no such rule.
+    /// which uses were undone, or pauses when it meets the second use. [`Saga::with_undo`] has no such rule.
     ///
     /// A [resumed](crate::Run::resume) run repeats the operations that were undone, and no others. Without this, the operator has to
     /// say which those are.
@@ -87,8 +87,11 @@ impl Undo<'_, '_> {
             locked(actions).get_mut(self.place)
         {
             let name = [prefix.as_str(), name].concat();
-            let begun = execution.lock().replay.history().uses(&name);
-            reversals.push(Reversal { name, begun, was_running: is_running.load(Ordering::Relaxed) });
+            let replay = &mut execution.lock().replay;
+            let begun = replay.history().uses(&name);
+            let round = replay.trace.round();
+            replay.trace.first_actions.entry(name.clone()).or_insert(begun);
+            reversals.push(Reversal { name, begun, round, was_running: is_running.load(Ordering::Relaxed) });
         }
         self
     }
@@ -194,6 +197,8 @@ impl<'a> Saga<'a> {
             return result;
         };
 
+        // An undo action may fail with the same text, and is no cause.
+        let causes = execution.lock().replay.trace.causes_of(&failure);
         running.is_undoing = true;
         self.abandon_children(number);
         let (undo, failed) = self.unwind(actions).await;
@@ -206,7 +211,7 @@ impl<'a> Saga<'a> {
         if locked(&execution.scope).is_undoing() {
             return Err(failure);
         }
-        Err(execution.lock().replay.trace.fail_saga(body, undo, failure))
+        Err(execution.lock().replay.trace.fail_saga(body, undo, failure, causes))
     }
 
     /// A body that ignores a cancellation fails regardless.

@@ -160,12 +160,24 @@ impl Workflow {
         body: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let name = name.into();
+        let mut body = Box::pin(body);
+        let mut rounds = Vec::new();
+        // A resume must know which results `body` has taken.
+        let traced = poll_fn(|context| {
+            let round = || self.execution.lock().replay.trace.round();
+            let before = round();
+            let poll = body.as_mut().poll(context);
+            rounds.extend(before + 1..=round());
+            poll
+        });
         // A cancellation reaches `body` itself, and must not drop the operations that it has made uncancellable.
-        match select(Box::pin(body), pin!(self.uncancellable(self.sleep(name.clone(), duration)))).await {
+        match select(traced, pin!(self.uncancellable(self.sleep(name.clone(), duration)))).await {
             Either::Left((result, _)) => result,
             Either::Right((slept, _)) => {
                 slept?;
-                Err(self.execution.lock().replay.trace.blame_last_result(Failure::timeout(&name, duration)))
+                let trace = &mut self.execution.lock().replay.trace;
+                trace.overtake(rounds);
+                Err(trace.blame_last_result(Failure::timeout(&name, duration)))
             }
         }
     }

@@ -36,10 +36,14 @@ impl Replay {
     pub(super) fn difference(&self, end: Option<&End>) -> Option<Difference> {
         let after_resume = self.bypassed_undo().or_else(|| self.bypassed_effect());
         if after_resume.is_some() || self.guard.has_reached_all {
-            return after_resume;
+            return after_resume.or_else(|| self.lost_failure(Some(end?)));
         }
         let missed = (end.is_some() || !self.guard.has_caught_up).then(|| self.missed_operation()).flatten();
-        missed.or_else(|| self.lost_patch()).or_else(|| self.early_failure()).or_else(|| self.early_end(end?))
+        missed
+            .or_else(|| self.lost_patch())
+            .or_else(|| self.early_failure())
+            .or_else(|| self.lost_failure(end))
+            .or_else(|| self.early_end(end?))
     }
 
     pub(super) fn has_reached_all(&self) -> bool {
@@ -107,7 +111,12 @@ impl Replay {
         let effects = || others(fork.frontier).filter(Stored::is_effect);
         let skipped = match fork.course {
             // Both paths may use one name, so a later entry that is reached proves nothing.
-            Course::Inserted => effects().find(|effect| !effect.is_reached),
+            Course::Inserted => effects().find(|effect| !effect.is_reached).or_else(|| {
+                let mut steps = self.stored_after(fork.frontier).filter(Stored::is_unreached_step);
+                steps.find(|step| {
+                    step.mark.build.as_ref() != Some(build) && !informed.contains(&step.mark.build)
+                })
+            }),
             Course::Followed => {
                 effects().find(|effect| !effect.is_reached && effect.is_inserted && effect.place.is_some())
             }
@@ -120,6 +129,37 @@ impl Replay {
         host::reached("a failure has kept a workflow from the effects of another build");
         let failed = (!fork.is_of_saga).then(|| entry.name.clone());
         Some(Difference::EarlyFailure { failed, skipped: skipped.name.to_owned() })
+    }
+
+    /// A deploy has removed a failure to which another build has reacted, perhaps by undoing results that the function now uses.
+    ///
+    /// Until the function has passed that failure, its new operations may merely be inserted before it.
+    fn lost_failure(&self, end: Option<&End>) -> Option<Difference> {
+        let unreached = |after| {
+            let stored = self.stored_including(after, end.is_some());
+            stored.filter(|stored| !stored.is_reached && !stored.is_inserted && !self.is_own(stored.mark))
+        };
+        let failure = unreached(0).find(|stored| stored.has_failed).and_then(|failed| failed.place);
+        let has_passed = match end {
+            None => failure.is_some_and(|place| place < self.cursor.frontier),
+            Some(End::Returned(Err(_))) => failure.is_some(),
+            Some(_) => true,
+        };
+        if !has_passed {
+            return None;
+        }
+        let is_reaction = |effect: &Stored<'_>| match &effect.mark.undoes {
+            Some(reversed) => {
+                reversed.is_empty()
+                    || reversed.iter().any(|uses| self.history.is_reached(&uses.name, uses.from))
+            }
+            None => {
+                end.is_some()
+                    && failure.is_some_and(|failure| effect.mark.taken.is_none_or(|taken| taken >= failure))
+            }
+        };
+        let skipped = unreached(failure.unwrap_or(0)).filter(Stored::is_effect).find(is_reaction)?;
+        Some(Difference::LostFailure { skipped: skipped.name.to_owned() })
     }
 
     /// The builds that have gone on from the failure at this place. It cannot be what keeps this build from their operations.
@@ -180,11 +220,17 @@ impl Replay {
     /// The operations that are recorded after a place, and then the pending ones and the waits. Those that an operator has accepted,
     /// or that a resume has displaced, are omitted.
     fn stored_after(&self, place: usize) -> impl DoubleEndedIterator<Item = Stored<'_>> {
+        self.stored_including(place, false)
+    }
+
+    /// With `kept`, also the displaced entries whose results count.
+    fn stored_including(&self, place: usize, kept: bool) -> impl DoubleEndedIterator<Item = Stored<'_>> {
         let entries = self.history.entries().iter().enumerate().skip(place.max(self.history.accepted()) + 1);
-        let operations = entries.filter(|(place, entry)| {
+        let operations = entries.filter(move |(place, entry)| {
             entry.sort != Sort::Signal
                 && entry.mark.note.is_none()
-                && !self.history.is_displaced(Some(*place), entry.began_ms)
+                && (!self.history.is_displaced(Some(*place), entry.began_ms)
+                    || (kept && self.history.result(&entry.name, entry.nth) == Some(*place)))
         });
         let recorded = operations.map(|(place, entry)| Stored {
             place: Some(place),
@@ -228,6 +274,11 @@ impl Replay {
 impl Stored<'_> {
     fn is_effect(&self) -> bool {
         self.sort.is_effect()
+    }
+
+    /// Also one that has failed, because it may have taken effect.
+    fn is_unreached_step(&self) -> bool {
+        self.sort == Sort::Step && !self.is_reached && !self.is_inserted && !self.mark.is_refused
     }
 }
 

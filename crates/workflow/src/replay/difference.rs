@@ -23,6 +23,8 @@ pub(super) enum Difference {
     EarlyFailure { failed: Option<String>, skipped: String },
     /// The function has returned before an effect of another build.
     EarlyEnd { skipped: String },
+    /// The function no longer meets a failure after which another build has begun an effect.
+    LostFailure { skipped: String },
     /// It has succeeded, and has skipped only unfinished attempts.
     AbandonedAttempt { skipped: String },
     /// A signal does not fit its wait, and another build has gone on from it.
@@ -77,7 +79,7 @@ impl Difference {
                 Change { mismatch: Mismatch::Target, .. } => (PauseAndBlame, PauseAndBlame),
             },
             Self::MissedOperation { .. } | Self::BypassedEffect { .. } => (PauseAndBlame, Warn),
-            Self::EarlyFailure { .. } | Self::EarlyEnd { .. } => (Pause, Warn),
+            Self::EarlyFailure { .. } | Self::EarlyEnd { .. } | Self::LostFailure { .. } => (Pause, Warn),
             Self::LostPatch { .. } | Self::UnreadableSignal { .. } => (Pause, Pause),
             Self::TargetAfterResume(_) | Self::BypassedUndo { .. } => (PauseAndAsk, PauseAndAsk),
             // Deploys often remove a step because it keeps failing.
@@ -96,6 +98,7 @@ impl Difference {
             | Self::LostPatch { .. }
             | Self::EarlyFailure { .. }
             | Self::EarlyEnd { .. }
+            | Self::LostFailure { .. }
             | Self::AbandonedAttempt { .. }
             | Self::UnreadableSignal { .. }
             | Self::BypassedEffect { .. } => Concern::Path,
@@ -134,6 +137,9 @@ impl fmt::Display for Difference {
             ),
             Self::EarlyEnd { skipped } => format!(
                 "it has ended before the recorded `{skipped}` was reached, which would not be compensated: {ROLL_BACK}"
+            ),
+            Self::LostFailure { skipped } => format!(
+                "this build has not reached `{skipped}`, which followed a failure and may have undone earlier operations: {ROLL_BACK}"
             ),
             Self::AbandonedAttempt { skipped } => format!(
                 "it has ended without `{skipped}`, which another build had begun: an attempt may have had its effect"

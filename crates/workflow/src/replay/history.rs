@@ -252,6 +252,12 @@ impl History {
         Past { is_used: past.generation < self.resumes.len() as u64, ..past }
     }
 
+    /// Whether the operation at this place has since got a new idempotency key.
+    pub(crate) fn is_renewed(&self, place: usize) -> bool {
+        let Entry { name, nth, .. } = &self.entries[place];
+        self.past(name, *nth).generation > self.resumes_before(place) as u64
+    }
+
     pub(crate) fn resumes_before(&self, place: usize) -> usize {
         self.resumes.partition_point(|note| *note < place)
     }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Replay;
 use super::difference::Difference;
 use crate::format::concern::Concern;
-use crate::format::journal::{Entry, Id};
+use crate::format::journal::{Entry, Id, Sort};
 use crate::format::mark::{Note, Uses};
 use crate::format::payload::Payload;
 
@@ -40,8 +40,7 @@ impl Displaced {
                 continue;
             }
             displaced.places.entry((entry.name.clone(), entry.nth)).or_default().push(place);
-            let is_renewed =
-                history.past(&entry.name, entry.nth).generation > history.resumes_before(place) as u64;
+            let is_renewed = history.is_renewed(place);
             let is_accepted = place < history.accepted() || entry.mark.is_accepted;
             if is_renewed || is_accepted || !entry.may_have_effect() || entry.mark.undoes.is_some() {
                 continue;
@@ -168,6 +167,33 @@ impl Replay {
             None if self.guard.has_caught_up && self.end().is_none() => self.guard.diverged = None,
             None => {}
         }
+    }
+
+    /// An undo action after the only use of a name has counted for that use. If a second use follows it now, that may have been wrong.
+    pub(super) fn check_undone_use(&mut self, id: &Id) {
+        let Id { name, nth, sort, .. } = id;
+        let is_after_first_action = self.trace.first_actions.get(name) == Some(nth)
+            && self.trace.claimed.get(name).unwrap_or(&0) < nth;
+        let history = &self.history;
+        if !is_after_first_action
+            || !matches!(sort, Sort::Step | Sort::Child)
+            || history.past(name, nth - 1).generation == 0
+        {
+            return;
+        }
+        let previous = Uses::one(name, nth - 1);
+        let is_new = history.recorded().all(|(_, entry)| entry.name != *name || entry.nth != *nth);
+        let trusted = history.recorded().find(|(_, undo)| {
+            (is_new || undo.mark.taken.is_some())
+                && undo.mark.undoes.iter().flatten().any(|uses| *uses == previous)
+        });
+        let Some((_, undo)) = trusted else { return };
+        let reason = format!(
+            "a resume has repeated `{name}#{nth}`, but `{}` may have been meant for the next use, which begins now: \
+             if the effect stands twice, undo one by hand, and accept",
+            undo.name
+        );
+        self.pause_unless_accepted(Concern::DoubtfulUndo, reason);
     }
 
     pub(super) fn bypassed_undo(&self) -> Option<Difference> {

@@ -2,10 +2,10 @@
 //!
 //! Each replay builds it anew, so nothing is stored while the run goes on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Replay;
-use crate::format::ending::{Action, Cause, Dropped, EndedSaga, Ending, Places, UNRECORDED};
+use crate::format::ending::{Cause, Dropped, EndedSaga, EndedUndo, Ending, Places, UNRECORDED};
 use crate::format::failure::Failure;
 use crate::format::journal::{Entry, Id, Sort};
 use crate::format::mark::Uses;
@@ -16,6 +16,10 @@ pub(crate) struct Trace {
     round: usize,
     /// The place of the last of them.
     last: usize,
+    /// For each of them, its place and the round in which its operation began.
+    taken: Vec<(usize, usize)>,
+    /// The place of the last `now` among them.
+    pub(super) time: Option<usize>,
     /// The last round in which an operation or a saga has failed, or an operation was dropped.
     failed_round: usize,
     blocks: BTreeMap<u64, Block>,
@@ -23,15 +27,23 @@ pub(crate) struct Trace {
     /// The failures that the function has got, and may yet wrap in others.
     failures: Vec<Failure>,
     causes: Vec<Cause>,
-    held: Vec<Cause>,
+    /// For a failure, the last round in which the function got another while it held that one.
+    held: BTreeMap<Cause, usize>,
+    /// The last round in which it got one.
+    blamed_round: usize,
+    /// The calls that were refused. A refusal is a value, so nothing shows whether the function still holds it.
+    refusals: Vec<Cause>,
     /// Each with the operations of its undo actions, and its causes.
     sagas: Vec<(Block, Vec<Member>, Vec<Cause>)>,
     /// By their blocks, which stay open.
     actions: BTreeMap<u64, Option<Vec<Uses>>>,
-    timeouts: BTreeSet<usize>,
+    /// By the place of a sleep that has won a race, the results that the losing branch had taken.
+    timeouts: BTreeMap<usize, BTreeSet<usize>>,
     dropped_effects: Vec<Dropped>,
-    /// The latest of each name, because a loop may drop one in each round.
-    dropped_deadlines: BTreeMap<String, Dropped>,
+    /// By name. A loop may drop one in each round.
+    dropped_deadlines: BTreeMap<String, VecDeque<Dropped>>,
+    /// By name, how many uses had begun when its saga got the first undo action for one.
+    pub(crate) first_actions: BTreeMap<String, u64>,
     /// By name, how many uses belong to sagas that have named it in `reverses`, and have ended.
     pub(crate) claimed: BTreeMap<String, u64>,
 }
@@ -71,6 +83,9 @@ impl Trace {
     pub(super) fn begin(&mut self, id: &Id, blocks: &[u64]) {
         for number in blocks {
             if let Some(block) = self.blocks.get_mut(number) {
+                if block.role == Role::Paired {
+                    self.first_actions.insert(id.name.clone(), 0);
+                }
                 block.members.push(Member {
                     name: id.name.clone(),
                     nth: id.nth,
@@ -81,25 +96,48 @@ impl Trace {
         }
     }
 
-    pub(super) fn take(&mut self, place: usize, entry: &Entry) {
+    pub(super) fn take(&mut self, place: usize, entry: &Entry, begun_round: usize) {
         self.round += 1;
         self.last = place;
-        if !self.blocks.is_empty() && entry.is_refused() {
+        self.taken.push((place, begun_round));
+        if entry.is_time() {
+            self.time = Some(place);
+        }
+        if entry.is_refused() {
+            self.refusals.push(Cause::Entry(place));
             self.failed_round = self.round;
         }
     }
 
-    pub(super) fn drop_operation(&mut self, id: &Id, entries: &[Entry]) {
+    /// `latest` is the highest place that the function has taken.
+    pub(super) fn drop_operation(&mut self, id: &Id, begun_round: usize, latest: usize, entries: &[Entry]) {
         self.failed_round = self.round;
         if entries.get(self.last).is_some_and(|winner| winner.sort == Sort::Sleep && winner.result.is_ok()) {
-            self.timeouts.insert(self.last);
+            let since = self.taken[self.round - 1].1;
+            self.overtake(self.chain(since, begun_round));
         }
-        let dropped = || Dropped { entry: Entry::dropped(id), winner: self.last };
+        let dropped = || Dropped { entry: Entry::dropped(id), winner: self.last, latest };
         if id.sort.is_effect() {
             self.dropped_effects.push(dropped());
         } else if id.mark.until_ms.is_some() {
-            self.dropped_deadlines.insert(id.name.clone(), dropped());
+            add_deadline(self.dropped_deadlines.entry(id.name.clone()).or_default(), dropped());
         }
+    }
+
+    /// The rounds after `since` that have led to `round`. In each, the operation of the next one began.
+    fn chain(&self, since: usize, mut round: usize) -> Vec<usize> {
+        let mut rounds = Vec::new();
+        while round > since {
+            rounds.push(round);
+            round = self.taken[round - 1].1;
+        }
+        rounds
+    }
+
+    /// The last result is a sleep. It has won against the branch that took the results of these rounds.
+    pub(crate) fn overtake(&mut self, rounds: Vec<usize>) {
+        let places = rounds.into_iter().map(|round| self.taken[round - 1].0);
+        self.timeouts.entry(self.last).or_default().extend(places);
     }
 
     /// Whether the innermost of these blocks has an undo action of its own.
@@ -117,7 +155,8 @@ impl Trace {
     /// Notes that a failure comes from the result that the function has just taken.
     pub(crate) fn blame_last_result(&mut self, failure: Failure) -> Failure {
         let held = self.failures.iter().rev().take(HELD_MAX).filter(|earlier| earlier.is_shared());
-        self.held = held.filter_map(Failure::causes).flatten().copied().collect();
+        self.held.extend(held.filter_map(Failure::causes).flatten().map(|cause| (*cause, self.round)));
+        self.blamed_round = self.round;
         self.blame(failure, vec![Cause::Entry(self.last)])
     }
 
@@ -139,6 +178,34 @@ impl Trace {
         failure.causes().or(wrapped).map_or_else(|| vec![Cause::Function], <[Cause]>::to_vec)
     }
 
+    /// The places of the results behind these causes.
+    fn origins(&self, causes: &[Cause]) -> BTreeSet<usize> {
+        let origins = causes.iter().flat_map(|cause| match cause {
+            Cause::Entry(place) => BTreeSet::from([*place]),
+            Cause::Saga(saga) => self.origins(&self.sagas[*saga].2),
+            Cause::Function => BTreeSet::new(),
+        });
+        origins.collect()
+    }
+
+    /// The failures that the function held when it got its cause or a later failure, and those of them that have not led to the cause.
+    fn held_failures(&self) -> (Vec<Cause>, Vec<Cause>) {
+        let origins = self.origins(&self.causes);
+        let first = self.taken.iter().position(|(place, _)| origins.contains(place));
+        let round = first.map_or(self.blamed_round, |index| index + 1);
+        let held =
+            Vec::from_iter(self.held.iter().filter(|(_, last)| **last >= round).map(|(cause, _)| *cause));
+        let chain =
+            BTreeSet::from_iter(self.chain(0, round).into_iter().map(|round| self.taken[round - 1].0));
+        let beside = held
+            .iter()
+            .chain(&self.refusals)
+            .copied()
+            .filter(|cause| self.origins(&[*cause]).is_disjoint(&chain))
+            .collect();
+        (held, beside)
+    }
+
     pub(crate) fn fail_function(&mut self, failure: &Failure) {
         self.causes = self.causes_of(failure);
     }
@@ -150,8 +217,13 @@ impl Trace {
     }
 
     /// Returns the failure, whose cause is now the saga.
-    pub(crate) fn fail_saga(&mut self, body: Block, undo: Block, failure: Failure) -> Failure {
-        let causes = self.causes_of(&failure);
+    pub(crate) fn fail_saga(
+        &mut self,
+        body: Block,
+        undo: Block,
+        failure: Failure,
+        causes: Vec<Cause>,
+    ) -> Failure {
         self.sagas.push((body, undo.members, causes));
         self.blame(failure, vec![Cause::Saga(self.sagas.len() - 1)])
     }
@@ -193,6 +265,16 @@ impl Replay {
         self.waits.get(&member.name).is_some_and(|wait| wait.id.nth == member.nth)
     }
 
+    fn late_sleeps(&self) -> Vec<usize> {
+        let taken = BTreeSet::from_iter(self.trace.taken.iter().map(|(place, _)| *place));
+        let late = self.history.operations().filter(|(place, entry)| {
+            entry.sort == Sort::Sleep
+                && !taken.contains(place)
+                && self.history.is_reached(&entry.name, entry.nth)
+        });
+        late.map(|(place, _)| place).collect()
+    }
+
     /// The function has returned. `None` if that has left nothing which a rewind needs.
     pub(crate) fn ending(&self) -> Option<Ending> {
         let Trace { causes, sagas, actions, blocks, timeouts, dropped_effects, dropped_deadlines, .. } =
@@ -202,7 +284,7 @@ impl Replay {
             return None;
         }
         let effects = dropped_effects.iter().filter(|_| has_failed);
-        let dropped = Vec::from_iter(effects.chain(dropped_deadlines.values()).cloned());
+        let dropped = Vec::from_iter(effects.chain(dropped_deadlines.values().flatten()).cloned());
         let unrecorded = dropped.iter().map(|Dropped { entry, .. }| (&entry.name, entry.nth));
         let unrecorded = BTreeMap::from_iter(unrecorded.zip(UNRECORDED..));
         let places = |members: &[Member]| -> Places {
@@ -217,21 +299,46 @@ impl Replay {
             undo: places(undo),
             causes: causes.clone(),
         });
-        let actions = actions.iter().map(|(block, reversed)| Action {
+        let actions = actions.iter().map(|(block, reversed)| EndedUndo {
             operations: places(&blocks[block].members),
             reversed: reversed.clone(),
         });
+        let overtaken = timeouts.iter().filter(|(_, results)| has_failed && !results.is_empty());
+        let (held, beside) = self.trace.held_failures();
         Some(Ending {
             entries: self.history.entries().len(),
             causes: causes.clone(),
-            held: self.trace.held.clone(),
+            held,
+            beside,
+            late_sleeps: self.late_sleeps(),
             sagas: sagas.collect(),
-            timeouts: timeouts.iter().copied().collect(),
+            timeouts: timeouts.keys().copied().collect(),
+            overtaken: overtaken
+                .map(|(sleep, results)| (*sleep, results.iter().copied().collect()))
+                .collect(),
             actions: actions.collect(),
             dropped,
         })
     }
 }
 
+/// Consecutive uses with one time count as one long race. So do the oldest uses of a long loop.
+fn add_deadline(uses: &mut VecDeque<Dropped>, mut dropped: Dropped) {
+    if let Some(last) = uses.back_mut().filter(|last| last.entry.mark.until_ms == dropped.entry.mark.until_ms)
+    {
+        dropped.entry.mark = last.entry.mark.clone();
+        *last = dropped;
+        return;
+    }
+    uses.push_back(dropped);
+    if uses.len() > DEADLINES_MAX
+        && let Some(oldest) = uses.pop_front()
+    {
+        uses[0].entry.mark = oldest.entry.mark;
+    }
+}
+
+/// Of one name. They take about a sixth of the largest ending.
+const DEADLINES_MAX: usize = 256;
 /// Older failures count as handled, which is the safe answer. Searching all at each failure would take quadratic time.
 const HELD_MAX: usize = 256;

@@ -49,6 +49,8 @@ pub(super) struct Wait {
     sagas: Vec<u64>,
     /// The place of the latest result before it began.
     begun_after: usize,
+    /// How many results the function had taken by then.
+    begun_round: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -170,6 +172,7 @@ impl Replay {
             fit,
             sagas,
             begun_after,
+            begun_round: self.trace.round(),
         };
         self.waits.insert(name.clone(), wait);
         self.unsettle();
@@ -186,7 +189,9 @@ impl Replay {
         }
         let taken = self.cursor.latest;
         let unread = self.history.signals().next().map(|(place, _)| place).filter(|place| *place < taken);
-        Mark { taken: Some(taken), unread, until_ms, receiver, ..Mark::default() }
+        let time = until_ms.and(self.trace.time);
+        let frontier = Some(self.cursor.frontier).filter(|place| *place != taken);
+        Mark { taken: Some(taken), frontier, unread, until_ms, time, receiver, ..Mark::default() }
     }
 
     fn number(&mut self, name: &str) {
@@ -205,6 +210,7 @@ impl Replay {
         let id = wait.id.clone();
         self.displaced.reach(&id);
         self.check_target(&id);
+        self.check_undone_use(&id);
     }
 
     /// A signal counts as read only here, so a wait that is dropped loses none.
@@ -225,8 +231,8 @@ impl Replay {
             Stage::Done(place) => {
                 wait.stage = Stage::Taken;
                 self.has_advanced = true;
-                let (sort, begun_after) = (wait.id.sort, wait.begun_after);
-                return self.take(sort, place, begun_after).map(Decision::Done);
+                let Wait { id: Id { sort, .. }, begun_after, begun_round, .. } = *wait;
+                return self.take(sort, place, begun_after, begun_round).map(Decision::Done);
             }
             _ => {}
         }
@@ -245,7 +251,7 @@ impl Replay {
         Decision::Run(Box::new((id, pending)))
     }
 
-    fn take(&mut self, sort: Sort, place: usize, begun_after: usize) -> Poll<Recorded> {
+    fn take(&mut self, sort: Sort, place: usize, begun_after: usize, begun_round: usize) -> Poll<Recorded> {
         let entry = &self.history.entries()[place];
         if entry.sort != sort && entry.sort != Sort::Signal {
             let reason = format!("`{}` was recorded as a {}, and is now a {sort}", entry.name, entry.sort);
@@ -260,7 +266,7 @@ impl Replay {
             self.cancellation = self.cancellation.max(place);
         }
         self.clock_ms = self.clock_ms.max(entry.ended_ms);
-        self.trace.take(place, entry);
+        self.trace.take(place, entry, begun_round);
         let result = entry.result.clone().map_err(|failure| self.trace.blame_last_result(failure));
         if entry.sort == Sort::Signal {
             assert_eq!(self.history.signal(&entry.name), Some(place), "signals are read in order");
@@ -297,7 +303,7 @@ impl Replay {
             return None;
         }
         if !matches!(wait.stage, Stage::New | Stage::Asked | Stage::Shelved | Stage::Taken) {
-            self.trace.drop_operation(&wait.id, self.history.entries());
+            self.trace.drop_operation(&wait.id, wait.begun_round, self.cursor.latest, self.history.entries());
         }
         let lacks_undo = !wait.sagas.is_empty() && !self.trace.is_paired(&wait.sagas);
         if wait.stage != Stage::Taken && lacks_undo && self.has_committed(&wait.id) {

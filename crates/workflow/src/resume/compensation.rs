@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Planner;
 use super::facts::{Operation, Reverses};
-use super::names::{exact, listed, numbered, own_name};
+use super::names::{FAILED, exact, listed, numbered, own_name};
 use crate::format::journal::Entry;
 use crate::format::mark::Uses;
+use crate::format::rewind::SHOWN_MAX;
 
 #[derive(Default)]
 pub(super) struct Compensation {
@@ -140,8 +141,21 @@ fn question(planner: &Planner<'_>, unanswered: &[&Operation<'_>]) -> String {
                 format!("; if the function has handled the failure, give `keep {}`", exact(failed.entry))
             }),
     };
+    let forward = unanswered.iter().filter(|operation| operation.is_forward() && !operation.is_dropped());
+    let failed = forward
+        .map(|operation| operation.entry)
+        .filter(|entry| entry.has_failed() && !entry.is_cancellation());
+    let retries =
+        Vec::from_iter(failed.take(SHOWN_MAX).map(|entry| format!("`repeat {FAILED}{}`", exact(entry))));
+    let retries = match retries.is_empty() {
+        true => String::new(),
+        false => format!(
+            "; a kept operation keeps its failure, so if that was not handled, add {}",
+            retries.join(", ")
+        ),
+    };
     format!(
-        "{} ran after the failure, and may have undone earlier operations: name those, as in `undoes {name}=NAME`, or give `keep {name}`{hint}",
+        "{} ran after the failure, and may have undone earlier operations: name those, as in `undoes {name}=NAME`, or give `keep {name}`{hint}{retries}",
         listed(&names)
     )
 }

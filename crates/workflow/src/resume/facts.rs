@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::format::ending::{Dropped, EndedSaga, Ending, UNRECORDED};
-use crate::format::journal::{Entry, Sort};
+use crate::format::journal::Entry;
 use crate::format::mark::Uses;
 use crate::format::path::Segment;
 use crate::replay::History;
@@ -23,6 +23,8 @@ pub(super) struct Operation<'a> {
     pub(super) after: usize,
     /// The place at which it ended for the function: its own, or that of the winner of its race.
     pub(super) end: usize,
+    /// By then the function had taken no result beyond this place.
+    latest: usize,
     /// It is empty if the journal has no paths.
     scopes: Vec<Segment<'a>>,
     /// The indexes of the recorded sagas that it is in, the innermost first.
@@ -53,9 +55,11 @@ impl<'a> Facts<'a> {
             facts.add(place, entry);
         }
         let dropped = ending.iter().flat_map(|ending| &ending.dropped);
-        for (unrecorded, Dropped { entry, winner }) in (UNRECORDED..).zip(dropped) {
+        for (unrecorded, Dropped { entry, winner, latest }) in (UNRECORDED..).zip(dropped) {
             let place = history.result(&entry.name, entry.nth).unwrap_or(unrecorded);
-            facts.add(place, entry).end = *winner;
+            let operation = facts.add(place, entry);
+            operation.end = *winner;
+            operation.latest = *latest.max(winner);
         }
         for (index, saga) in facts.sagas().iter().enumerate() {
             facts.update(saga.body.iter().chain(saga.undo.iter()), |operation| operation.sagas.push(index));
@@ -167,6 +171,11 @@ impl<'a> Facts<'a> {
             && !later.sagas.iter().any(runs_beside)
     }
 
+    /// Whether another operation ran at the same time.
+    pub(super) fn is_concurrent(&self, operation: &Operation<'_>) -> bool {
+        self.all().any(|other| other.place != operation.place && other.has_raced(operation))
+    }
+
     pub(super) fn followers<'s>(
         &'s self,
         earlier: &'s Operation<'a>,
@@ -193,6 +202,7 @@ impl<'a> Operation<'a> {
             entry,
             after: entry.mark.taken.or_else(bound).unwrap_or(0),
             end: place,
+            latest: place,
             scopes: entry.path().map(|path| path.segments).unwrap_or_default(),
             sagas: Vec::new(),
             reverses,
@@ -214,12 +224,6 @@ impl<'a> Operation<'a> {
         self.end != self.place
     }
 
-    /// Whether it is a `now`, whose result is the time of its entry.
-    pub(super) fn is_time(&self) -> bool {
-        let Entry { sort, result, ended_ms, .. } = self.entry;
-        *sort == Sort::Value && result.as_ref().is_ok_and(|value| value.decode() == Ok(*ended_ms))
-    }
-
     /// The uses that it has certainly reversed.
     pub(super) fn reversed(&self) -> &'a [Uses] {
         if let Some(Reverses::Exactly(reversed)) = self.reverses { reversed } else { &[] }
@@ -227,7 +231,7 @@ impl<'a> Operation<'a> {
 
     /// Whether it ran while the function waited for this sleep.
     pub(super) fn has_raced(&self, sleep: &Self) -> bool {
-        self.end > sleep.after && self.after < sleep.end && !self.is_sibling_of(sleep)
+        self.end > sleep.after && self.after < sleep.latest && !self.is_sibling_of(sleep)
     }
 
     pub(super) fn is_in_map(&self) -> bool {

@@ -105,13 +105,33 @@ fn without_ending(facts: &Facts<'_>, outcome: &Failure) -> (Vec<Cause>, Vec<usiz
     let equal = forward()
         .filter(|Operation { entry, .. }| entry.result.as_ref().err() == Some(outcome) || is_timeout(entry));
     let equal = Vec::from_iter(equal.map(|operation| Cause::Entry(operation.place)));
-    if equal.len() == 1 || outcome.is_cancelled() {
-        return (equal, Vec::new());
+    let sleeps = forward().filter(|operation| operation.entry.sort == Sort::Sleep);
+    // It may be a timeout in another branch than the cause.
+    let ends_branch = |sleep| {
+        facts.followers(sleep).all(|next| next.after != sleep.end || !next.is_forward())
+            && facts.is_concurrent(sleep)
+    };
+    // The function may have turned the refusal of a call into any failure.
+    let has_refusal = forward().any(|operation| operation.entry.is_refused());
+    if (equal.len() == 1 && !has_refusal) || outcome.is_cancelled() {
+        return (equal, sleeps.filter(|sleep| ends_branch(sleep)).map(|sleep| sleep.place).collect());
     }
     let precedes_undo = |sleep| facts.followers(sleep).next().is_some_and(|next| !next.is_forward());
-    let sleeps = forward().filter(|operation| operation.entry.sort == Sort::Sleep);
-    let timeouts = sleeps.filter(|sleep| is_timeout(sleep.entry) || precedes_undo(sleep));
+    let is_explained = forward().any(|operation| quotes(outcome, operation.entry));
+    let time = forward().find(|value| value.entry.is_time());
+    let may_be_deadline = |sleep| {
+        !is_explained
+            && (time.is_some_and(|time| facts.follows(sleep, time))
+                || facts.followers(sleep).next().is_none())
+    };
+    let timeouts = sleeps.filter(|sleep| {
+        is_timeout(sleep.entry) || precedes_undo(sleep) || ends_branch(sleep) || may_be_deadline(sleep)
+    });
     (vec![Cause::Function], timeouts.map(|sleep| sleep.place).collect())
+}
+
+fn quotes(outcome: &Failure, entry: &Entry) -> bool {
+    entry.result.as_ref().is_err_and(|failure| outcome.message().contains(failure.message()))
 }
 
 impl<'f> Search<'f> {
@@ -131,7 +151,8 @@ impl<'f> Search<'f> {
         for operation in facts.all().filter(|operation| operation.is_forward()) {
             let (entry, id) = (operation.entry, Cause::Entry(operation.place));
             // No fallback answers a cancellation that the operator takes back. Nor does one answer a failure that the operator blames.
-            if entry.is_cancellation() || (entry.has_failed() && self.choices.blames(entry)) {
+            let is_failure = entry.has_failed() || timeouts.contains(&operation.place);
+            if entry.is_cancellation() || (is_failure && self.choices.blames(entry)) {
                 self.causes.insert(id);
                 self.causes.extend(failed_sagas(operation).map(Cause::Saga));
             }
@@ -172,7 +193,10 @@ impl<'f> Search<'f> {
                 self.keep(failed);
                 continue;
             }
-            is_any |= !failed.last.is_dropped() || matches!(failed.id, Cause::Saga(_));
+            // An old journal does not show that a sleep was a timeout.
+            let is_certain =
+                self.facts.ending.is_some() || failed.named.has_failed() || self.is_cause(&failed);
+            is_any |= (is_certain && !failed.last.is_dropped()) || matches!(failed.id, Cause::Saga(_));
             self.add_reactions(failed, level);
             if let Cause::Saga(index) = failed.id {
                 let saga = &self.facts.sagas()[index];
@@ -239,8 +263,7 @@ impl<'f> Search<'f> {
             return Ok(true);
         }
         // `keep-all` confirms that the function has failed by itself. That is not credible if it quotes this failure.
-        let is_quoted =
-            named.result.as_ref().is_err_and(|failure| self.outcome.message().contains(failure.message()));
+        let is_quoted = quotes(self.outcome, named);
         if known.is_none() && choices.keeps_all && !is_quoted {
             return Ok(false);
         }
@@ -267,13 +290,18 @@ impl<'f> Search<'f> {
         self.choices.keeps(named) && (self.choices.kept.contains(&exact(named)) || !is_ambiguous())
     }
 
-    /// Whether the function has held a failure, and has begun nothing upon it. The effects after it may then be those of other branches.
+    /// Whether the function has held a failure, and has begun nothing upon it or has failed in another branch. It may yet return it.
     fn may_wait_in_join(&self, failed: Failed<'f>, level: Level) -> bool {
-        let is_held = self.facts.ending.is_some_and(|ending| ending.held.contains(&failed.id));
         // An item returns its failure as a value on purpose.
-        is_held
-            && !failed.last.is_in_map()
-            && self.followers(failed, level).all(|next| next.after != failed.last.end)
+        if failed.last.is_in_map() && self.facts.ending.is_some() {
+            return false;
+        }
+        let is_unanswered = || self.followers(failed, level).all(|next| next.after != failed.last.end);
+        match self.facts.ending {
+            Some(ending) if ending.beside.contains(&failed.id) => true,
+            Some(ending) => ending.held.contains(&failed.id) && is_unanswered(),
+            None => self.facts.is_concurrent(failed.last),
+        }
     }
 
     /// The operations of the level that the function may have begun because of a failure.

@@ -20,7 +20,7 @@ use self::compensation::Compensation;
 use self::facts::{Facts, Operation, Reverses};
 use self::failures::Failures;
 pub(crate) use self::messages::{Message, runs_to_replace};
-use self::names::{listed, numbered};
+use self::names::{FAILED, exact, listed, numbered};
 use self::signals::Signals;
 use crate::format::ending::{Ending, UNRECORDED};
 use crate::format::failure::Failure;
@@ -47,8 +47,8 @@ pub(crate) struct Plan {
     pub(crate) resumed: Resumed,
     /// The caller must check these with [`runs_to_replace`].
     pub(crate) messages: Vec<Message>,
-    /// The names and keys of the children that are resumed too.
-    pub(crate) children: Vec<(String, String)>,
+    /// The names, numbers and keys of the children that are resumed too.
+    pub(crate) children: Vec<(String, u64, String)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -127,6 +127,7 @@ pub(crate) fn plan(
     // The rows of signals and values depend on the fates of the entries around them.
     let entries = || facts.all().map(|operation| (operation.place, operation.entry));
     planner.judge(entries().filter(|(_, entry)| entry.sort != Sort::Value))?;
+    planner.check_timeouts()?;
     planner.prepare_signals();
     planner.judge(history.signals())?;
     planner.deadlines = planner.repeated_deadlines();
@@ -161,7 +162,25 @@ fn later_than(history: &History, target: usize) -> BTreeSet<usize> {
         true => *place >= target,
         false => first(entry) >= first(&history.entries()[target]),
     };
-    history.operations().filter(is_later).map(|(place, _)| place).collect()
+    let origin = first(&history.entries()[target]);
+    // A deploy has put it before the target, and it was recorded behind that.
+    let is_inserted_before = |place: usize| {
+        let target =
+            if history.resumes_before(place) == history.resumes_before(target) { target } else { origin };
+        history.entries()[place].is_inserted
+            && !history.entries()[target].is_inserted
+            && insertion_point(history, place) < target
+    };
+    let later = history.operations().filter(is_later).map(|(place, _)| place);
+    later.filter(|place| !is_inserted_before(*place)).collect()
+}
+
+/// The place of the entry after which a deploy has inserted an operation. For an old journal it is the earliest possible one.
+fn insertion_point(history: &History, mut place: usize) -> usize {
+    while let Some(entry) = history.entries().get(place).filter(|entry| entry.is_inserted) {
+        place = entry.mark.frontier.unwrap_or_else(|| Operation::new(history, place, entry).after);
+    }
+    place
 }
 
 impl<'a> Stop<'a> {
@@ -205,6 +224,8 @@ impl<'a> Planner<'a> {
             Sort::Step | Sort::Transaction | Sort::Child => match &entry.result {
                 _ if !is_void => Fate::Kept,
                 _ if is_chosen || is_undone || (is_compensation && !is_unfinished) => Fate::Renewed,
+                // It was undone before an earlier resume, which has kept its failure.
+                _ if self.facts.history.is_renewed(place) => Fate::Renewed,
                 // It may have taken effect.
                 Err(_) if !entry.mark.is_refused => Fate::Repeated,
                 Ok(_) if entry.is_refused() => Fate::Repeated,
@@ -225,6 +246,7 @@ impl<'a> Planner<'a> {
             // A wait has an entry only if it was cancelled.
             Sort::Sleep | Sort::Wait if is_void => Fate::Repeated,
             Sort::Sleep if self.failures.reactions.contains(&place) && !is_handled => Fate::Repeated,
+            Sort::Sleep if self.is_late(place) => Fate::Repeated,
 
             Sort::Signal => self.signal(place, entry)?,
 
@@ -253,6 +275,45 @@ impl<'a> Planner<'a> {
         is_restarted && entry.mark.undoes.is_none()
     }
 
+    /// The operations that had ended inside a timeout which stays, each with that sleep. It wins again before they can run.
+    fn overtaken(&self) -> impl Iterator<Item = (&'a Operation<'a>, &'a Operation<'a>)> {
+        let Facts { ending, operations, .. } = self.facts;
+        let timeouts = ending.iter().flat_map(|ending| &ending.overtaken);
+        timeouts.filter(|(sleep, _)| self.fate(*sleep) == Fate::Kept).flat_map(move |(sleep, results)| {
+            results.iter().filter_map(move |place| operations.get(&place).zip(operations.get(sleep)))
+        })
+    }
+
+    /// Asks before the function goes on without an effect that it has had.
+    fn check_timeouts(&self) -> Result<(), String> {
+        let lost = self.overtaken().find(|(Operation { place, entry, .. }, _)| {
+            self.fate(*place) == Fate::Renewed && !entry.has_failed() && !self.choices.keeps(entry)
+        });
+        let Some((operation, sleep)) = lost else { return Ok(()) };
+        Err(format!(
+            "`{}` would not run again, because the function has gone on from the timeout `{}` around it: \
+             give `repeat {FAILED}{}` to repeat both, or `keep {}` to go on without it",
+            operation.entry.name,
+            sleep.entry.name,
+            exact(sleep.entry),
+            exact(operation.entry)
+        ))
+    }
+
+    /// The places of the operations that a kept timeout drops before they run.
+    fn timed_out(&self) -> BTreeSet<usize> {
+        let is_kept_timeout = |place| {
+            self.facts.ending.is_some_and(|ending| ending.timeouts.binary_search(&place).is_ok())
+                && self.fate(place) == Fate::Kept
+        };
+        let dropped =
+            self.facts.all().filter(|operation| operation.is_dropped() && is_kept_timeout(operation.end));
+        dropped
+            .chain(self.overtaken().map(|(operation, _)| operation))
+            .map(|operation| operation.place)
+            .collect()
+    }
+
     fn finish(self, typed: &Resume) -> Plan {
         let history = self.facts.history;
         let entries = history.entries();
@@ -268,13 +329,14 @@ impl<'a> Planner<'a> {
         // A paused run may be waiting for the choices of a child.
         let failed = voided().chain(lapsed.into_iter().filter(|_| matches!(self.stop, Stop::Paused)));
         let failed = failed.filter(|place| !renewed.contains(place) && entries[*place].has_failed());
-        let children = failed
-            .filter_map(|place| Some((entries[place].name.clone(), entries[place].child()?.to_owned())));
+        let children = failed.filter_map(|place| {
+            Some((entries[place].name.clone(), entries[place].nth, entries[place].child()?.to_owned()))
+        });
         let children = Vec::from_iter(children);
         let mut choices = Resume { from: None, ..typed.clone() };
         choices
             .repeated
-            .retain(|typed| children.iter().any(|(name, _)| Resume::within(name, typed).is_some()));
+            .retain(|typed| children.iter().any(|(name, ..)| Resume::within(name, typed).is_some()));
 
         let resumed = self.report(&BTreeSet::from_iter(voided().chain(renewed.iter().copied())), &renewed);
         let rewind = Rewind {
@@ -312,8 +374,11 @@ impl<'a> Planner<'a> {
     /// Compensation is not listed, because it runs again only after another failure.
     fn report(&self, changed: &BTreeSet<usize>, renewed: &BTreeSet<usize>) -> Resumed {
         let entries = self.facts.history.entries();
+        let timed_out = self.timed_out();
         let is_listed = |place: &usize| {
-            !self.compensation.actions.contains(place) && entries[*place].mark.undoes.is_none()
+            !timed_out.contains(place)
+                && !self.compensation.actions.contains(place)
+                && entries[*place].mark.undoes.is_none()
         };
         let (signals, mut again): (Vec<_>, Vec<_>) =
             changed.iter().copied().filter(is_listed).partition(|place| entries[*place].sort == Sort::Signal);

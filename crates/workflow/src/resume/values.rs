@@ -43,6 +43,12 @@ impl<'a> Planner<'a> {
             .filter(|sleep| sleep.entry.mark.until_ms.is_none_or(|until_ms| until_ms <= self.now_ms))
     }
 
+    /// Whether a sleep has ended just after losing a race that may begin again. Its result would then win at once.
+    pub(super) fn is_late(&self, sleep: usize) -> bool {
+        self.facts.ending.is_some_and(|ending| ending.late_sleeps.binary_search(&sleep).is_ok())
+            && self.fates.range(..sleep).next().is_some()
+    }
+
     /// Whether its end would drop other operations. Any other sleep only ends at once.
     fn is_race(&self, sleep: &Operation<'_>) -> bool {
         let has_won = self.failures.retried.contains(&sleep.place) && sleep.entry.result.is_ok();
@@ -56,8 +62,15 @@ impl<'a> Planner<'a> {
         if matches!(self.stop, Stop::Paused) || self.stop.is_termination() {
             return false;
         }
-        let is_for_deadline = value.is_time()
+        let is_for_deadline = value.entry.is_time()
             && self.deadlines.iter().any(|sleep| self.is_race(sleep) && facts.follows(sleep, value));
+        let is_nearest = |sleep: &&Operation<'_>| {
+            self.times_before(sleep).last().is_some_and(|time| time.place == value.place)
+        };
+        let sets_deadline = is_for_deadline
+            && self.deadlines.iter().any(|sleep| {
+                sleep.entry.mark.time.map_or_else(|| is_nearest(sleep), |time| time == value.place)
+            });
         let follows_repeated = || {
             let mut earlier =
                 self.fates.range(..=value.after).filter_map(|(place, _)| facts.operations.get(place));
@@ -69,34 +82,51 @@ impl<'a> Planner<'a> {
             Fate::Kept if user.entry.sort == Sort::Sleep => !user.is_dropped() && !is_for_deadline,
             Fate::Kept => user.entry.sort.is_effect(),
             // A request with the same idempotency key should be the same request.
-            Fate::Repeated => user.entry.may_have_effect() && !is_for_deadline && !is_undone,
+            Fate::Repeated => user.entry.may_have_effect() && !sets_deadline && !is_undone,
             Fate::Renewed => false,
         };
         (is_for_deadline || is_undone || follows_repeated()) && !facts.followers(value).any(needs_it)
     }
 
-    /// Asks about a deadline that the run would miss at once, after it has repeated its effects.
+    /// Asks about a deadline that the run would miss, after it has repeated its effects.
     pub(super) fn check_deadlines(&self) -> Result<(), String> {
+        let is_kept = |time: &&Operation<'_>| self.fate(time.place) == Fate::Kept;
         for sleep in
-            self.passed_deadlines().filter(|sleep| self.is_race(sleep) && !self.choices.repeats(sleep.entry))
+            self.deadlines.iter().filter(|sleep| self.is_race(sleep) && !self.choices.repeats(sleep.entry))
         {
-            let times = self.facts.all().filter(|value| self.facts.follows(sleep, value) && value.is_time());
-            let latest = BTreeMap::from_iter(times.map(|time| (&time.entry.name, time)));
-            let kept = latest.values().filter(|time| self.fate(time.place) == Fate::Kept);
-            let offer = match kept.max_by_key(|time| time.place) {
-                _ if latest.values().any(|time| self.is_repeated(time)) => continue,
-                Some(time) => format!("`repeat {}` for a new time, or ", exact(time.entry)),
-                None if latest.is_empty() => String::new(),
-                None => continue,
+            let times = self.times_before(sleep);
+            let (state, verb) =
+                match sleep.entry.mark.until_ms.map(|until_ms| until_ms.saturating_sub(self.now_ms)) {
+                    None => ("has passed", "may"),
+                    Some(0) => ("has passed", "would"),
+                    Some(..IMMINENT_MS) if times.iter().any(is_kept) => ("is about to pass", "may"),
+                    Some(_) => continue,
+                };
+            // A new time for an earlier deadline is no answer for this one.
+            let offer = match times.iter().copied().rfind(|time| is_kept(time) || self.is_repeated(time)) {
+                Some(time) if is_kept(&time) => format!("`repeat {}` for a new time, or ", exact(time.entry)),
+                None if times.is_empty() => String::new(),
+                _ => continue,
             };
             return Err(format!(
-                "the deadline `{}` has passed, so the run {} miss it again: give {offer}`repeat {}` to go on regardless",
+                "the deadline `{}` {state}, so the run {verb} miss it again: give {offer}`repeat {}` to go on regardless",
                 sleep.entry.name,
-                if sleep.entry.mark.until_ms.is_some() { "would" } else { "may" },
                 exact(sleep.entry)
             ));
         }
         Ok(())
+    }
+
+    /// The times that a deadline may follow from: one of each name, and the nearest last.
+    fn times_before(&self, sleep: &Operation<'_>) -> Vec<&'a Operation<'a>> {
+        let facts = self.facts;
+        let order = |time: &&Operation<'_>| (Some(time.place) == sleep.entry.mark.time, time.place);
+        let mut times =
+            Vec::from_iter(facts.all().filter(|value| value.entry.is_time() && facts.follows(sleep, value)));
+        times.sort_by_key(order);
+        let nearest = BTreeMap::from_iter(times.iter().map(|time| (&time.entry.name, time.place)));
+        times.retain(|time| nearest[&time.entry.name] == time.place);
+        times
     }
 
     /// An old journal has no trace of a deadline that has lost its race. So this asks about the times that one may follow from.
@@ -107,11 +137,12 @@ impl<'a> Planner<'a> {
         }
         let is_used_again =
             |time: &&'a Operation<'a>| facts.followers(time).any(|user| self.fate(user.place) != Fate::Kept);
-        let times = facts.all().filter(|value| value.is_time() && value.entry.mark.taken.is_none());
-        let latest = BTreeMap::from_iter(times.map(|time| (&time.entry.name, time)));
-        let mut open = latest
-            .into_values()
-            .filter(|time| self.fate(time.place) == Fate::Kept && !self.choices.keeps(time.entry));
+        // A run that has failed lacks its ending also if that was too large.
+        let lacks_facts =
+            |time: &Operation<'_>| time.entry.mark.taken.is_none() || self.stop.failure().is_some();
+        let times = facts.all().filter(|value| value.entry.is_time() && lacks_facts(value));
+        let mut open =
+            times.filter(|time| self.fate(time.place) == Fate::Kept && !self.choices.keeps(time.entry));
         let Some(time) = open.find(is_used_again) else { return Ok(()) };
         Err(format!(
             "the time `{}` may set a deadline that has passed: give `repeat {exact}` for a new time, or `keep {exact}`",
@@ -120,3 +151,6 @@ impl<'a> Planner<'a> {
         ))
     }
 }
+
+/// With less time left, the repeated operations are likely to miss a deadline. Missing it is safe, because the function handles that.
+const IMMINENT_MS: u64 = 60_000;

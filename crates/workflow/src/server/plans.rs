@@ -42,8 +42,11 @@ impl Server {
     fn ending_by_termination(&self) -> Ending {
         let entries = usize::try_from(self.journal.len()).unwrap_or(usize::MAX);
         let deadlines = self.pending.iter().filter(|(_, pending)| pending.mark.until_ms.is_some());
-        let dropped = deadlines
-            .map(|(name, sleep)| Dropped { entry: Entry::dropped(&sleep.id(name)), winner: entries });
+        let dropped = deadlines.map(|(name, sleep)| Dropped {
+            entry: Entry::dropped(&sleep.id(name)),
+            winner: entries,
+            latest: entries,
+        });
         Ending { entries, dropped: dropped.collect(), ..Ending::default() }
     }
 
@@ -72,14 +75,14 @@ impl Server {
         resumed.details.replaced_runs = replaced.iter().take(SHOWN_MAX).cloned().collect();
 
         let mut previews = Vec::new();
-        for (name, child) in children.iter().take(SHOWN_MAX) {
+        for (name, _, child) in children.iter().take(SHOWN_MAX) {
             previews.push(preview(run_at(child, cx), rewind.choices.for_child(name)));
         }
-        for ((name, _), preview) in children.iter().zip(join_all(previews).await) {
+        for ((name, nth, _), preview) in children.iter().zip(join_all(previews).await) {
             match preview {
                 Ok(of_child) => resumed.details.add_child(name, of_child),
                 Err(Error::Invalid { reason }) => {
-                    resumed.details.questions.push(child_question(name, &reason))
+                    resumed.details.questions.push(child_question(name, *nth, &reason))
                 }
                 Err(error) => {
                     resumed.details.questions.push(format!("the child `{name}` has not answered: {error}"))
@@ -143,9 +146,11 @@ pub(super) fn refusal(reason: &str) -> Error {
     Error::Invalid { reason: format!("the run cannot be resumed: {reason}") }
 }
 
-pub(super) fn child_question(name: &str, reason: &str) -> String {
+pub(super) fn child_question(name: &str, nth: u64, reason: &str) -> String {
+    // The bare name would also repeat the earlier children of a loop.
+    let number = if nth == 0 { String::new() } else { format!("#{}", nth + 1) };
     format!(
-        "the child `{name}` was not resumed: {}; resume this run with the choices for it, or with `repeat {name}` for a new child",
+        "the child `{name}` was not resumed: {}; resume this run with the choices for it, or with `repeat {name}{number}` for a new child",
         for_parent(name, reason)
     )
 }

@@ -185,7 +185,7 @@ impl Server {
         self.change(cx, |mut turn| turn.close(&id, false));
         if !matches!(self.phase, Phase::Paused { .. }) {
             self.checks.awaits_choices = true;
-            let reason = child_question(&name, &reason);
+            let reason = child_question(&name, id.nth, &reason);
             self.pause(&reason, Until::OtherThan(definition(cx).process), cx);
         }
     }

@@ -32,6 +32,7 @@ mod resume_choices;
 mod resume_guards;
 mod resume_maps;
 mod resume_progress;
+mod resume_races;
 mod resume_rows;
 mod resume_versions;
 mod resumes;

@@ -68,9 +68,13 @@ async fn simulate(world: World, class: Class) -> sim::Result {
             world.restart("n1");
             world.run_for(SECOND).await;
         }
+        let awaits_upgrade = class.begins_at_version_3 && (second..SECONDS_MAX).contains(&raised_at);
         let tick = move |store: Store| async move {
             store.ready(30 * SECOND).await?;
-            try_join_all(tenants.iter_mut().map(|tenant| tenant.tick(&store, second == SECONDS_MAX))).await?;
+            try_join_all(
+                tenants.iter_mut().map(|tenant| tenant.tick(&store, second == SECONDS_MAX, awaits_upgrade)),
+            )
+            .await?;
             sim::Result::Ok(tenants)
         };
         tenants = site.with(tick).await?;

@@ -27,6 +27,8 @@ enum Question {
     ByItself,
     Signal,
     Deadline,
+    Time,
+    Timeout,
     Message,
     LostPause,
     Repeat,
@@ -40,6 +42,8 @@ impl Question {
             ("has failed by itself", Self::ByItself),
             ("may answer", Self::Signal),
             ("miss it again", Self::Deadline),
+            ("may set a deadline", Self::Time),
+            ("gone on from the timeout", Self::Timeout),
             ("would have no effect", Self::Message),
             ("terminated, and has not recorded", Self::LostPause),
             ("with `repeat ", Self::Repeat),
@@ -72,7 +76,11 @@ impl Answers {
         match question {
             Question::Handled if is_handled(case, &shown, keeps[0]) => self.keep(keeps[0]),
             Question::Signal if self.keeps_signal(case, &shown[0], keeps[0]) => self.keep(keeps[0]),
-            Question::Handled | Question::Signal => self.choose(|choices| choices.repeat(repeats[0])),
+            Question::Time if !keeps[0].contains(" start#") => self.keep(keeps[0]),
+            Question::Timeout => self.keep(keeps[0]),
+            Question::Handled | Question::Signal | Question::Time => {
+                self.choose(|choices| choices.repeat(repeats[0]))
+            }
             Question::Compensation => {
                 let list = own.split(" ran after").next().unwrap().rsplit(": ").next().unwrap();
                 for name in list.split('`').skip(1).step_by(2) {
@@ -80,6 +88,11 @@ impl Answers {
                 }
                 if let Some(failed) = keeps.get(1).filter(|failed| is_handled(case, &shown, failed)) {
                     self.keep(failed);
+                }
+                for retry in &repeats {
+                    if !is_handled(case, &shown, retry.rsplit("failed:").next().unwrap()) {
+                        self.choose(|choices| choices.repeat(retry));
+                    }
                 }
             }
             Question::ByItself => {
@@ -218,11 +231,11 @@ fn is_effect(entry: &Entry) -> bool {
 
 /// Whether the function has handled the failure of an operation such as `7#2`.
 fn is_handled(case: &Case, shown: &[Shown], operation: &str) -> bool {
-    // A `Race` and a `DroppedChild` always go on after their timeout.
+    let mut entries = shown.iter().flat_map(Shown::entries).filter(|entry| numbered(entry) == operation);
+    // A `Race` and a `DroppedChild` always go on after their timeout, but not after its cancellation.
     if operation.contains("late#") {
-        return true;
+        return entries.all(|entry| entry.result.is_ok());
     }
-    let entries = shown.iter().flat_map(Shown::entries).filter(|entry| numbered(entry) == operation);
     let uses = entries.filter_map(|entry| use_of(&case.program, entry));
     let labels = Vec::from_iter(uses.map(|(node, path)| node.label(&path, "")));
     // A sleep has no target, and a dropped operation no entry. A node handles their failures in all rounds or in none.

@@ -64,8 +64,8 @@ impl Tenant {
         }
     }
 
-    /// One second's work.
-    pub(crate) async fn tick(&mut self, store: &Store, is_last: bool) -> sim::Result {
+    /// One second's work. A bulk repair waits for an upgrade, which would change the answers of its dry runs.
+    pub(crate) async fn tick(&mut self, store: &Store, is_last: bool, awaits_upgrade: bool) -> sim::Result {
         for operator in &mut self.operators {
             operator.case.store = store.clone();
         }
@@ -76,7 +76,7 @@ impl Tenant {
         let Operator { class, case, .. } = &self.operators[0];
         let is_young =
             case.customer.life == 0 && case.life.age < 5 && self.operators[0].state == State::Watching;
-        if self.plans_repair && self.is_at_rest() {
+        if self.plans_repair && !awaits_upgrade && self.is_at_rest() {
             self.plans_repair = false;
             self.begin_repair().await?;
         } else if class.operating != Operating::Never && is_young && self.random.one_in(25) {
