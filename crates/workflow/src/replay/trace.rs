@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::Replay;
+use super::{History, Replay};
 use crate::format::ending::{Cause, Dropped, EndedSaga, EndedUndo, Ending, Places, UNRECORDED};
 use crate::format::failure::Failure;
 use crate::format::journal::{Entry, Id, Sort};
@@ -189,7 +189,7 @@ impl Trace {
     }
 
     /// The failures that the function held when it got its cause or a later failure, and those of them that have not led to the cause.
-    fn held_failures(&self) -> (Vec<Cause>, Vec<Cause>) {
+    fn held_failures(&self, history: &History) -> (Vec<Cause>, Vec<Cause>) {
         let origins = self.origins(&self.causes);
         let first = self.taken.iter().position(|(place, _)| origins.contains(place));
         let round = first.map_or(self.blamed_round, |index| index + 1);
@@ -197,12 +197,12 @@ impl Trace {
             Vec::from_iter(self.held.iter().filter(|(_, last)| **last >= round).map(|(cause, _)| *cause));
         let chain =
             BTreeSet::from_iter(self.chain(0, round).into_iter().map(|round| self.taken[round - 1].0));
-        let beside = held
-            .iter()
-            .chain(&self.refusals)
-            .copied()
-            .filter(|cause| self.origins(&[*cause]).is_disjoint(&chain))
-            .collect();
+        let has_led = |own: &Member| history.result(&own.name, own.nth).is_some_and(|at| chain.contains(&at));
+        let is_beside = |cause: &Cause| match cause {
+            Cause::Saga(saga) => !self.sagas[*saga].0.members.iter().any(has_led),
+            _ => self.origins(&[*cause]).is_disjoint(&chain),
+        };
+        let beside = held.iter().chain(&self.refusals).copied().filter(is_beside).collect();
         (held, beside)
     }
 
@@ -304,7 +304,7 @@ impl Replay {
             reversed: reversed.clone(),
         });
         let overtaken = timeouts.iter().filter(|(_, results)| has_failed && !results.is_empty());
-        let (held, beside) = self.trace.held_failures();
+        let (held, beside) = self.trace.held_failures(&self.history);
         Some(Ending {
             entries: self.history.entries().len(),
             causes: causes.clone(),

@@ -225,7 +225,7 @@ impl<'a> Planner<'a> {
                 _ if !is_void => Fate::Kept,
                 _ if is_chosen || is_undone || (is_compensation && !is_unfinished) => Fate::Renewed,
                 // It was undone before an earlier resume, which has kept its failure.
-                _ if self.facts.history.is_renewed(place) => Fate::Renewed,
+                _ if place < UNRECORDED && self.facts.history.is_renewed(place) => Fate::Renewed,
                 // It may have taken effect.
                 Err(_) if !entry.mark.is_refused => Fate::Repeated,
                 Ok(_) if entry.is_refused() => Fate::Repeated,
