@@ -90,6 +90,9 @@ fn another_time_before_a_deadline_stays_with_the_idempotency_key_of_its_step() {
 
 /// It goes on from a timeout, whose form the input chooses. The run with the input 3 is a child.
 async fn tolerant(wf: Workflow, Outside { ran, flows, .. }: Outside, form: u64) -> Outcome {
+    if form == 3 {
+        return wf.uncancellable(wf.sleep("work", 9 * SECOND)).await.map(|()| String::new());
+    }
     let saga = wf.saga();
     let charge = || saga.with_undo(act(&wf, &ran, "charge"), act(&wf, &ran, "refund"));
     let paid = || wf.signal::<()>("paid");
@@ -100,11 +103,10 @@ async fn tolerant(wf: Workflow, Outside { ran, flows, .. }: Outside, form: u64) 
                 _ = async { charge().await.and(paid().await) } => {}
                 _ = wf.sleep("limit", 5 * SECOND) => {}
             },
-            2 => {
+            _ => {
                 let child = saga.with_undo(wf.child("order", &flows, &3), act(&wf, &ran, "refund"));
                 _ = wf.timeout("limit", 5 * SECOND, child).await;
             }
-            _ => paid().await?,
         }
         act(&wf, &ran, "mail").await?;
         act(&wf, &ran, "ship").await.map(|()| String::new())
