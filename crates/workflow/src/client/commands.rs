@@ -10,6 +10,7 @@ use crate::client::{Run, Workflows};
 use crate::format::command::{Applied, Apply, CommandId, Unfinished, UnfinishedCommand};
 use crate::format::error::Error;
 use crate::format::filter::{Action, Filter};
+use crate::format::journal::since_1970_ms;
 use crate::format::wire::IfMatching;
 
 /// The record of a command that its caller has not named, from its first change until its last page.
@@ -49,6 +50,7 @@ impl Registration {
                 id,
                 since_ms: self.times_ms.start,
                 until_ms: self.times_ms.end,
+                began_ms: since_1970_ms(host::time_of_day()),
             });
             if self.replace(version, commands).await? {
                 return Ok(id);
@@ -63,7 +65,8 @@ impl Registration {
             let read = self.registers.read(&self.key).timeout(PATIENCE).await?;
             let version = read.version();
             let Unfinished(mut commands) = read.into_value().unwrap_or_default();
-            let Some(place) = commands.iter().position(is_this) else { return Ok(()) };
+            let place = commands.iter().position(|command| is_this(command) && self.covers(command));
+            let Some(place) = place else { return Ok(()) };
             commands.remove(place);
             if self.replace(version, commands).await? {
                 return Ok(());
@@ -73,6 +76,13 @@ impl Registration {
 
     fn continues(&self, command: &UnfinishedCommand) -> bool {
         command.since_ms < self.times_ms.end && self.times_ms.start < command.until_ms
+    }
+
+    /// A narrower command leaves a part of the interrupted one undone. A start that has only moved with the clock is not narrower.
+    fn covers(&self, command: &UnfinishedCommand) -> bool {
+        let elapsed_ms = since_1970_ms(host::time_of_day()).saturating_sub(command.began_ms);
+        let moved_ms = self.times_ms.start.saturating_sub(command.since_ms);
+        moved_ms <= elapsed_ms + CONFIRMATION_MS && self.times_ms.end >= command.until_ms
     }
 
     /// Returns false if another command has changed the register.
@@ -148,5 +158,7 @@ impl Run<(), ()> {
 
 /// It outlasts a change of leader.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// A command begins a while after its times were computed. If it took longer, its record may stay, and its runs are skipped.
+const CONFIRMATION_MS: u64 = 60_000;
 /// Of commands that differ only in their times.
 const UNFINISHED_MAX: usize = 1_000;

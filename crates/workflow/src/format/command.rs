@@ -36,6 +36,7 @@ pub(crate) struct UnfinishedCommand {
     pub(crate) id: u64,
     pub(crate) since_ms: u64,
     pub(crate) until_ms: u64,
+    pub(crate) began_ms: u64,
 }
 
 impl CommandId {

@@ -204,7 +204,7 @@ impl Replay {
             _ if self.end().is_some() => return,
             Response::Pause => {}
             Response::PauseAndBlame => {
-                _ = self.guard.diverged.get_or_insert_with(|| self.setup.build.clone())
+                self.guard.diverged.get_or_insert_with(|| self.setup.build.clone());
             }
             Response::PauseAndAsk => self.guard.awaits_choices = true,
         }

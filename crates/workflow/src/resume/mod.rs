@@ -219,8 +219,6 @@ impl<'a> Planner<'a> {
             && !self.choices.is_compensation(entry);
 
         Ok(match entry.sort {
-            Sort::Input => Fate::Kept,
-
             Sort::Step | Sort::Transaction | Sort::Child => match &entry.result {
                 _ if !is_void => Fate::Kept,
                 _ if is_chosen || is_undone || (is_compensation && !is_unfinished) => Fate::Renewed,
@@ -254,7 +252,7 @@ impl<'a> Planner<'a> {
             Sort::Value if is_chosen || is_cut || is_compensation => Fate::Repeated,
             Sort::Value if operation.is_some_and(|value| self.is_obsolete(value)) => Fate::Repeated,
 
-            Sort::Send | Sort::Sleep | Sort::Wait | Sort::Value => Fate::Kept,
+            Sort::Input | Sort::Send | Sort::Sleep | Sort::Wait | Sort::Value => Fate::Kept,
         })
     }
 

@@ -200,7 +200,7 @@ impl Server {
         for child in self.pending.values().filter_map(|pending| pending.child.as_deref()) {
             match known.get(&hash(child)) {
                 Some(Child::Yielded) => {
-                    _ = self.extras.readmission.children.insert(hash(child), Child::Yielded)
+                    self.extras.readmission.children.insert(hash(child), Child::Yielded);
                 }
                 Some(&Child::Asking(ticket)) => {
                     if let Some(child) = run_at(child, cx) {

@@ -82,10 +82,10 @@ impl Server {
             match preview {
                 Ok(of_child) => resumed.details.add_child(name, of_child),
                 Err(Error::Invalid { reason }) => {
-                    resumed.details.questions.push(child_question(name, *nth, &reason))
+                    resumed.details.questions.push(child_question(name, *nth, &reason));
                 }
                 Err(error) => {
-                    resumed.details.questions.push(format!("the child `{name}` has not answered: {error}"))
+                    resumed.details.questions.push(format!("the child `{name}` has not answered: {error}"));
                 }
             }
         }

@@ -105,6 +105,20 @@ fn a_command_that_is_repeated_after_an_interruption_changes_the_rest_as_its_dry_
 }
 
 #[test]
+fn a_narrower_command_does_not_finish_an_interrupted_one() {
+    at_both_versions(|store, ran| async move {
+        execute_all(&store, 0).await;
+        interrupt(&store, recent(), &rewind()).await?;
+        let an_hour_ago = host::time_of_day() - 3_600 * SECOND;
+        for filter in [recent().until(an_hour_ago), recent().since(an_hour_ago), recent()] {
+            apply(&store, filter, &rewind()).await?;
+        }
+        assert_each_ran(&ran, 2);
+        Ok(())
+    });
+}
+
+#[test]
 fn two_interleaved_commands_change_each_run_once_each() {
     at_both_versions(|store, ran| async move {
         execute_all(&store, 0).await;

@@ -114,7 +114,7 @@ pub(super) fn standing(events: &[Event]) -> Vec<Standing<'_>> {
     for event in events {
         match event {
             Event::Effect(label, receipt) => {
-                standing.push(Standing { label, receipt: *receipt, is_written_off: false })
+                standing.push(Standing { label, receipt: *receipt, is_written_off: false });
             }
             Event::Undone(label) => standing.retain(|effect| effect.label != label),
             Event::WrittenOff(labels) => {

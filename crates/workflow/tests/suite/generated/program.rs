@@ -288,7 +288,7 @@ impl Node {
         match &self.shape {
             Shape::Leaf(leaf) => write!(formatter, "{leaf:?}")?,
             Shape::Group(group @ (Group::Loop | Group::Map), _) => {
-                write!(formatter, "{group:?} of {}", self.items())?
+                write!(formatter, "{group:?} of {}", self.items())?;
             }
             Shape::Group(group, _) => write!(formatter, "{group:?}")?,
         }
