@@ -99,7 +99,8 @@ async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
     assert!(run(&entry, "retry orders").await.failure().contains("no paused or retrying run"));
     data(&entry, "start orders e 5").await;
     eventually("it waits", async || data(&entry, "show orders e").await["run"]["status"] == "waiting").await;
-    assert!(data(&entry, "retry orders --waiting").await["retried"].as_u64() >= Some(1));
+    let retry = crate::guide::from_runbooks("workflow retry <kind> --waiting", &["orders"]);
+    assert!(data(&entry, &retry[1..].join(" ")).await["retried"].as_u64() >= Some(1));
     assert_eq!(data(&entry, "terminate mail welcome").await["changed"], true);
     assert!(run(&entry, "result mail welcome").await.failure().contains("terminated"));
     let (metrics, health) = (open_metrics(&shop.metrics()), shop.health().await);
