@@ -101,13 +101,21 @@ pub(crate) async fn replay_before_resumes(original: &Execution, grace_period: Du
         let copy = copy(original, &journal);
         let mut function = copy.function();
         let mut last_begun = None;
+        let mut effects = effects.into_iter().peekable();
+        let mut first_missed = |replay: &Replay| {
+            let is_reached = |place: &usize| {
+                let entry = &replay.history().entries()[*place];
+                replay.history().is_reached(&entry.name, entry.nth)
+            };
+            while effects.next_if(is_reached).is_some() {}
+            effects.peek().copied()
+        };
         loop {
-            let has_ended = replay(&copy, &mut function).is_some();
+            // Beyond those effects, it could take a result that a pause has kept from the function.
+            let has_ended =
+                replay_until(&copy, &mut function, |replay| first_missed(replay).is_none()).is_some();
             let begun = copy.lock().replay.history().begun();
-            let missed = effects.iter().copied().find(|place| {
-                let entry = &journal.history().entries()[*place];
-                begun.get(&entry.name).is_none_or(|count| *count <= entry.nth)
-            });
+            let missed = first_missed(&copy.lock().replay);
             if missed.is_none() {
                 break;
             } else if has_ended || last_begun.as_ref() == Some(&begun) {
@@ -128,6 +136,14 @@ pub(crate) fn copy(original: &Execution, journal: &Replay) -> Arc<Execution> {
 
 /// Gives a copy all the results that it takes. `None` if it then waits.
 pub(crate) fn replay(copy: &Execution, function: &mut Function) -> Option<End> {
+    replay_until(copy, function, |_| false)
+}
+
+fn replay_until(
+    copy: &Execution,
+    function: &mut Function,
+    mut is_done: impl FnMut(&Replay) -> bool,
+) -> Option<End> {
     let mut wakes = 0;
     while wakes < WAKES_MAX {
         if function.take_wake() {
@@ -138,6 +154,9 @@ pub(crate) fn replay(copy: &Execution, function: &mut Function) -> Option<End> {
             continue;
         }
         let replay = &mut copy.lock().replay;
+        if is_done(replay) {
+            return None;
+        }
         match replay.rest() {
             Rest::Woken => wakes = 0,
             Rest::MaybeDiverged => replay.end_grace_period(),

@@ -26,6 +26,8 @@ pub(crate) enum Concern {
     Timer,
     /// A resume has repeated an operation whose undo action may have been for its next use.
     DoubtfulUndo,
+    /// The deadlines of this name follow a time from before a resume.
+    Deadline(String),
 }
 
 impl Concern {

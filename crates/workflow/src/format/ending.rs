@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::journal::Entry;
 use crate::format::mark::Uses;
+use crate::format::rewind::DroppedInput;
 
 /// It needs version 4 of the store. It names entries by their places.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +30,10 @@ pub(crate) struct Ending {
     pub(crate) overtaken: Vec<(usize, Places)>,
     /// The effects and deadlines that have lost a race.
     pub(crate) dropped: Vec<Dropped>,
+    /// Of the steps that have lost a race.
+    pub(crate) inputs: Vec<DroppedInput>,
+    /// The operations in `sagas` that `with_undo` has paired with an undo action.
+    pub(crate) paired: Places,
     /// The undo actions whose marks do not say what they have reversed.
     pub(crate) actions: Vec<EndedUndo>,
 }

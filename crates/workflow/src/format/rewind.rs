@@ -1,11 +1,16 @@
 //! The choices of a resume, and what it stores in a journal. `resume` decides that.
 
+use std::collections::BTreeSet;
+
 use genserver::cbor::Form;
 use serde::{Deserialize, Serialize};
 
 use crate::format::error::Error;
-use crate::format::mark::Uses;
+use crate::format::journal::{Entry, Id, Sort};
+use crate::format::mark::{Mark, Uses};
+use crate::format::path::Lengths;
 use crate::format::payload::Payload;
+use crate::format::target::Target;
 
 /// The choices of [`Run::resume_with`](crate::Run::resume_with).
 ///
@@ -76,6 +81,24 @@ pub(crate) struct Rewind {
     pub(crate) unrecorded: Vec<Uses>,
     /// They also apply to its failed children.
     pub(crate) choices: Resume,
+    /// They come from the ending, so they need version 4 of the store.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) inputs: Vec<DroppedInput>,
+    /// The names of the deadlines that the run may miss without a pause. `None` after a termination, which gives no deadline a new
+    /// time, and below version 4 of the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) waived_deadlines: Option<BTreeSet<String>>,
+}
+
+/// The input of a step that the function has dropped. It has no entry, and may have used its idempotency key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DroppedInput {
+    pub(crate) name: String,
+    pub(crate) nth: u64,
+    began_ms: u64,
+    build: Option<String>,
+    path: Option<Lengths>,
+    target: Target,
 }
 
 /// Entries, as runs of their distances before the note of the resume. Each has its farthest distance and its length.
@@ -196,6 +219,21 @@ pub(crate) fn for_parent(child: &str, question: &str) -> String {
     question.replace("`repeat ", &format!("`repeat {child}/"))
 }
 
+impl DroppedInput {
+    /// `None` unless it is a step with an input.
+    pub(crate) fn of(id: &Id) -> Option<Self> {
+        let Mark { build, path, target, .. } = (id.sort == Sort::Step).then(|| id.mark.clone())?;
+        Some(Self { name: id.name.clone(), nth: id.nth, began_ms: id.began_ms, build, path, target: target? })
+    }
+
+    /// Stands in for the entry of its step.
+    pub(crate) fn to_entry(&self) -> Entry {
+        let Self { name, nth, began_ms, build, path, target } = self.clone();
+        let mark = Mark { build, path, target: Some(target), ..Mark::default() };
+        Entry { nth, mark, ..Entry::arrived(Sort::Step, name, Payload::unit(), began_ms) }
+    }
+}
+
 impl Distances {
     /// `places` ascend.
     pub(crate) fn new(note: usize, places: impl IntoIterator<Item = usize>) -> Self {
@@ -221,5 +259,7 @@ impl Distances {
     }
 }
 
+/// With less time left, the repeated operations are likely to miss a deadline. Missing it is safe, because the function handles that.
+pub(crate) const IMMINENT_MS: u64 = 60_000;
 /// How many names a list for the operator has.
 pub(crate) const SHOWN_MAX: usize = 32;

@@ -34,6 +34,10 @@ struct Stored<'a> {
 impl Replay {
     /// The function is at rest with no result left, or has come to `end`.
     pub(super) fn difference(&self, end: Option<&End>) -> Option<Difference> {
+        self.other_path(end).or_else(|| self.stale_deadline().filter(|_| end.is_none()))
+    }
+
+    fn other_path(&self, end: Option<&End>) -> Option<Difference> {
         let after_resume = self.bypassed_undo().or_else(|| self.bypassed_effect());
         if after_resume.is_some() || self.guard.has_reached_all {
             return after_resume.or_else(|| self.lost_failure(Some(end?)));

@@ -14,7 +14,7 @@ pub(super) enum Difference {
     Target(Change),
     /// Likewise across a resume, probably because the target follows from a new result. The old result would be for the wrong
     /// target, and the old idempotency key would hide the new one.
-    TargetAfterResume(Change),
+    TargetAfterResume(Change, Remedy),
     /// The same build began an operation before.
     MissedOperation { skipped: String },
     /// The function has passed the place of a patch without asking for it, and may have taken the other branch.
@@ -33,6 +33,20 @@ pub(super) enum Difference {
     BypassedUndo { undo: String, nth: u64, reversed: String },
     /// The function has repeated all that led to an effect which a resume has kept, and begins a new effect without it.
     BypassedEffect { skipped: String, instead: String },
+    /// The function begins a deadline that the resume has not known, with little or nothing left of a kept time.
+    StaleDeadline { name: String, time: String, has_passed: bool },
+}
+
+/// What a pause advises for a target that has changed across a resume.
+#[derive(Debug, Clone)]
+pub(super) enum Remedy {
+    Repeat,
+    /// The bare name would also repeat the other rounds of its loop.
+    RepeatUse,
+    /// The resume has kept its failure, and this effect after it. After a repetition both could stand.
+    Accept {
+        fallback: String,
+    },
 }
 
 /// The two targets of one operation.
@@ -81,7 +95,9 @@ impl Difference {
             Self::MissedOperation { .. } | Self::BypassedEffect { .. } => (PauseAndBlame, Warn),
             Self::EarlyFailure { .. } | Self::EarlyEnd { .. } | Self::LostFailure { .. } => (Pause, Warn),
             Self::LostPatch { .. } | Self::UnreadableSignal { .. } => (Pause, Pause),
-            Self::TargetAfterResume(_) | Self::BypassedUndo { .. } => (PauseAndAsk, PauseAndAsk),
+            Self::TargetAfterResume(..) | Self::StaleDeadline { .. } | Self::BypassedUndo { .. } => {
+                (PauseAndAsk, PauseAndAsk)
+            }
             // Deploys often remove a step because it keeps failing.
             Self::AbandonedAttempt { .. } => (Warn, Warn),
         };
@@ -92,7 +108,10 @@ impl Difference {
     pub(super) fn concern(&self) -> Concern {
         match self {
             Self::Target(change) => Concern::Targets(change.name.clone()),
-            Self::TargetAfterResume(change) => Concern::Target { name: change.name.clone(), nth: change.nth },
+            Self::StaleDeadline { name, .. } => Concern::Deadline(name.clone()),
+            Self::TargetAfterResume(change, _) => {
+                Concern::Target { name: change.name.clone(), nth: change.nth }
+            }
             Self::BypassedUndo { undo, nth, .. } => Concern::BypassedUndo { name: undo.clone(), nth: *nth },
             Self::MissedOperation { .. }
             | Self::LostPatch { .. }
@@ -118,13 +137,23 @@ impl fmt::Display for Difference {
                 };
                 format!("use {} of `{name}` {change}", nth + 1)
             }
-            Self::TargetAfterResume(Change { name, old, new, .. }) => {
+            Self::TargetAfterResume(Change { name, nth, old, new, .. }, remedy) => {
                 let change = match old == new {
                     true => "has other arguments than before the resume".to_owned(),
                     false => format!("was for {old} before the resume, and is for {new} now"),
                 };
-                format!("`{name}` {change}: resume it with `repeat {name}`, or accept its earlier result or idempotency key")
+                match remedy {
+                    Remedy::Repeat => format!("`{name}` {change}: resume it with `repeat {name}`, {OR_ACCEPT}"),
+                    Remedy::RepeatUse => format!("`{name}` {change}: resume it with `repeat {name}#{}`, {OR_ACCEPT}", nth + 1),
+                    Remedy::Accept { fallback } => format!(
+                        "`{name}` {change}: accept its earlier failure, because `{fallback}` stands and may be its fallback"
+                    ),
+                }
             }
+            Self::StaleDeadline { name, time, has_passed } => format!(
+                "the deadline `{name}` {}, so the run may miss it: resume it with `repeat {time}` for a new time, or accept that",
+                if *has_passed { "has passed" } else { "is about to pass" }
+            ),
             Self::MissedOperation { skipped } => {
                 format!("a replay has not reached `{skipped}`, which the same build began before: {LOOK_FOR}")
             }
@@ -158,4 +187,5 @@ impl fmt::Display for Difference {
 }
 
 const LOOK_FOR: &str = "look for a `HashMap`, a clock or shared state outside steps";
+const OR_ACCEPT: &str = "or accept its earlier result or idempotency key";
 const ROLL_BACK: &str = "roll back, or put the change under `patched`";

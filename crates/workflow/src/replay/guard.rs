@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::difference::{Change, Difference, Response};
+use super::difference::{Change, Difference, Remedy, Response};
 use super::rules::Rule;
 use super::{End, Replay};
 use crate::format::concern::Concern;
@@ -117,13 +117,22 @@ impl Replay {
         let new = id.mark.target.as_ref().filter(|_| self.rules.keep(Rule::SameTarget))?;
         let voided = || id.past.voided.filter(|_| self.stored(id).is_none());
         let place = self.history.result(&id.name, id.nth).or_else(voided);
-        let (mark, result) = match place {
-            Some(place) => {
-                let entry = Some(&self.history.entries()[place]).filter(|entry| entry.sort == id.sort)?;
-                (&entry.mark, entry.result.as_ref().ok())
-            }
-            None => (&self.stored(id).or_else(|| self.abandoned(id))?.mark, None),
-        };
+        let (place, mark, result, is_displaced) =
+            match (place, self.stored(id).or_else(|| self.abandoned(id))) {
+                (Some(place), _) => {
+                    let entry = Some(&self.history.entries()[place]).filter(|entry| entry.sort == id.sort)?;
+                    let is_displaced = self.history.is_displaced(Some(place), entry.began_ms);
+                    (Some(place), &entry.mark, entry.result.as_ref().ok(), is_displaced)
+                }
+                (None, Some(pending)) => (None, &pending.mark, None, false),
+                (None, None) => {
+                    let (place, step) = self
+                        .history
+                        .dropped_step(&id.name, id.nth)
+                        .filter(|(_, step)| step.sort == id.sort)?;
+                    (Some(*place), &step.mark, None, self.history.is_displaced(None, step.began_ms))
+                }
+            };
         let (old, is_own) = (mark.target.as_ref()?, self.is_own(mark));
         let is_before_resume = place.is_some_and(|place| self.history.is_before_resume(place));
         // A deploy may change arguments. But so may a result that is new since a resume, and nothing tells the two apart.
@@ -138,12 +147,8 @@ impl Replay {
             return None;
         }
         // No new result can explain it, so a repetition would be the wrong remedy.
-        let is_divergence = is_own
-            && mismatch == Mismatch::Target
-            && self.setup.policy.pauses_on_divergence
-            && place.is_some_and(|place| {
-                !self.history.is_displaced(Some(place), self.history.entries()[place].began_ms)
-            });
+        let is_divergence =
+            is_own && mismatch == Mismatch::Target && self.setup.policy.pauses_on_divergence && !is_displaced;
         let change = Change {
             name: id.name.clone(),
             nth: id.nth,
@@ -155,9 +160,24 @@ impl Replay {
             new: new.text.clone(),
         };
         Some(match follows_new_result || (is_before_resume && mismatch != Mismatch::Unverified) {
-            true if !is_divergence => Difference::TargetAfterResume(change),
+            true if !is_divergence => Difference::TargetAfterResume(change, self.remedy(id)),
             _ => Difference::Target(change),
         })
+    }
+
+    /// For an operation whose target has changed across a resume.
+    fn remedy(&self, id: &Id) -> Remedy {
+        let history = &self.history;
+        let failure = history.result(&id.name, id.nth).filter(|place| history.entries()[*place].has_failed());
+        let fallback = history.operations().find(|(place, entry)| {
+            let follows = |failure| *place > failure && entry.mark.taken.is_none_or(|taken| taken >= failure);
+            failure.is_some_and(follows) && entry.may_have_effect()
+        });
+        match fallback {
+            Some((_, entry)) => Remedy::Accept { fallback: entry.name.clone() },
+            None if id.nth > 0 || history.result(&id.name, 1).is_some() => Remedy::RepeatUse,
+            None => Remedy::Repeat,
+        }
     }
 
     /// What a termination has left of an operation that still has the same idempotency key.

@@ -48,6 +48,8 @@ struct Name {
     unread: VecDeque<usize>,
     /// What resumes have left of its operations.
     pasts: BTreeMap<u64, Past>,
+    /// The steps that were dropped, and have kept their idempotency keys. Each has the last place before its resume.
+    dropped: BTreeMap<u64, (usize, Entry)>,
 }
 
 /// The part of a journal from the first entry that a resume has voided up to its note. A replay passes it in another order.
@@ -118,7 +120,7 @@ impl History {
         }
     }
 
-    fn rewind(&mut self, Rewind { voided, renewed, unrecorded, .. }: &Rewind) {
+    fn rewind(&mut self, Rewind { voided, renewed, unrecorded, inputs, .. }: &Rewind) {
         let note = self.entries.len();
         self.resumes.push(note);
         let renewal = Past { generation: self.resumes.len() as u64, ..Past::default() };
@@ -136,12 +138,17 @@ impl History {
                 past.voided = Some(place);
             }
         }
+        for input in inputs {
+            self.name(&input.name).dropped.insert(input.nth, (note - 1, input.to_entry()));
+        }
         for place in renewed.places(note) {
             let (name, nth) = (self.entries[place].name.clone(), self.entries[place].nth);
             self.name(&name).pasts.insert(nth, renewal);
+            self.name(&name).dropped.remove(&nth);
         }
         for Uses { name, from, until } in unrecorded {
             self.name(name).pasts.extend((*from..*until).map(|nth| (nth, renewal)));
+            self.name(name).dropped.retain(|nth, _| !(from..until).contains(&nth));
         }
         let undos = self.operations().filter(|(_, entry)| entry.mark.undoes.is_some());
         self.kept_undos = undos.map(|(place, _)| place).collect();
@@ -164,6 +171,7 @@ impl History {
             }
             name.results.clear();
             name.pasts.clear();
+            name.dropped.clear();
         }
         self.resumes.clear();
         self.gaps.clear();
@@ -250,6 +258,23 @@ impl History {
     pub(super) fn past(&self, name: &str, nth: u64) -> Past {
         let past = self.names.get(name).and_then(|name| name.pasts.get(&nth)).copied().unwrap_or_default();
         Past { is_used: past.generation < self.resumes.len() as u64, ..past }
+    }
+
+    /// A step that was dropped with its present idempotency key, and the last place before the resume that followed.
+    pub(super) fn dropped_step(&self, name: &str, nth: u64) -> Option<&(usize, Entry)> {
+        self.names.get(name)?.dropped.get(&nth)
+    }
+
+    /// All such steps that still have no result.
+    pub(crate) fn dropped_steps(&self) -> impl Iterator<Item = &Entry> {
+        let steps = self.names.values().flat_map(|name| name.dropped.values()).map(|(_, step)| step);
+        steps.filter(|step| self.result(&step.name, step.nth).is_none())
+    }
+
+    /// The place of the last resume that has checked deadlines, and those that it has waived.
+    pub(crate) fn waived_deadlines(&self) -> Option<(usize, &BTreeSet<String>)> {
+        let waived = |note: usize| self.entries[note].mark.rewind.as_ref()?.waived_deadlines.as_ref();
+        self.resumes.iter().rev().find_map(|note| Some((*note, waived(*note)?)))
     }
 
     /// Whether the operation at this place has since got a new idempotency key.

@@ -14,6 +14,7 @@ use crate::format::concern::Concern;
 use crate::format::journal::{Entry, Id, Sort};
 use crate::format::mark::{Note, Uses};
 use crate::format::payload::Payload;
+use crate::format::rewind::IMMINENT_MS;
 
 /// What a function has yet to pass of the entries before its run's last resume.
 #[derive(Default)]
@@ -126,6 +127,44 @@ impl Replay {
                 patch.answer && patch.asked < place && !self.guard.patches.contains_key(*name)
             })?;
             Some(Difference::LostPatch { patch: patch.clone(), skipped: skipped.name.clone() })
+        })
+    }
+
+    /// A resume knows only the deadlines of the last ending. A pause leaves none, and a deploy may add one.
+    pub(super) fn stale_deadline(&self) -> Option<Difference> {
+        let history = &self.history;
+        let (resume, waived) = history.waived_deadlines()?;
+        let resumed_ms = history.entries()[resume].ended_ms;
+        // A sleep without a rival only ends at once.
+        self.waiting().nth(1)?;
+        self.waiting().find_map(|sleep| {
+            let Id { name, mark, .. } = sleep;
+            let left_ms = mark.until_ms?.saturating_sub(resumed_ms);
+            let time = &history.entries()[mark.time.filter(|time| *time < resume)?];
+            let concern = Concern::Deadline(name.clone());
+            let is_accepted = history.acceptances().any(|(note, accepted)| {
+                note > resume && accepted.is_none_or(|accepted| *accepted == concern)
+            });
+            if is_accepted || waived.contains(name) || mark.undoes.is_some() || self.stored(sleep).is_some() {
+                return None;
+            }
+            let has_passed = left_ms == 0;
+            (has_passed || (left_ms < IMMINENT_MS && self.is_repeating())).then(|| {
+                Difference::StaleDeadline {
+                    name: name.clone(),
+                    time: format!("{}#{}", time.name, time.nth + 1),
+                    has_passed,
+                }
+            })
+        })
+    }
+
+    /// Whether the function has yet to get as far as it has been.
+    fn is_repeating(&self) -> bool {
+        let mut forward = self.history.recorded().filter(|(_, entry)| entry.mark.undoes.is_none());
+        forward.any(|(_, Entry { name, nth, .. })| {
+            !self.history.is_reached(name, *nth)
+                || self.waits.get(name).is_some_and(|wait| wait.id.nth == *nth)
         })
     }
 

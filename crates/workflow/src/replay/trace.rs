@@ -9,6 +9,7 @@ use crate::format::ending::{Cause, Dropped, EndedSaga, EndedUndo, Ending, Places
 use crate::format::failure::Failure;
 use crate::format::journal::{Entry, Id, Sort};
 use crate::format::mark::Uses;
+use crate::format::rewind::DroppedInput;
 
 #[derive(Default)]
 pub(crate) struct Trace {
@@ -40,6 +41,7 @@ pub(crate) struct Trace {
     /// By the place of a sleep that has won a race, the results that the losing branch had taken.
     timeouts: BTreeMap<usize, BTreeSet<usize>>,
     dropped_effects: Vec<Dropped>,
+    dropped_inputs: VecDeque<DroppedInput>,
     /// By name. A loop may drop one in each round.
     dropped_deadlines: BTreeMap<String, VecDeque<Dropped>>,
     /// By name, how many uses had begun when its saga got the first undo action for one.
@@ -73,6 +75,7 @@ pub(crate) struct Member {
     pub(crate) nth: u64,
     pub(crate) sort: Sort,
     pub(crate) round: usize,
+    is_paired: bool,
 }
 
 impl Trace {
@@ -81,6 +84,7 @@ impl Trace {
     }
 
     pub(super) fn begin(&mut self, id: &Id, blocks: &[u64]) {
+        let is_paired = self.is_paired(blocks);
         for number in blocks {
             if let Some(block) = self.blocks.get_mut(number) {
                 if block.role == Role::Paired {
@@ -91,6 +95,7 @@ impl Trace {
                     nth: id.nth,
                     sort: id.sort,
                     round: self.round,
+                    is_paired,
                 });
             }
         }
@@ -115,6 +120,10 @@ impl Trace {
         if entries.get(self.last).is_some_and(|winner| winner.sort == Sort::Sleep && winner.result.is_ok()) {
             let since = self.taken[self.round - 1].1;
             self.overtake(self.chain(since, begun_round));
+        }
+        self.dropped_inputs.extend(DroppedInput::of(id));
+        if self.dropped_inputs.len() > INPUTS_MAX {
+            self.dropped_inputs.pop_front();
         }
         let dropped = || Dropped { entry: Entry::dropped(id), winner: self.last, latest };
         if id.sort.is_effect() {
@@ -280,7 +289,9 @@ impl Replay {
         let Trace { causes, sagas, actions, blocks, timeouts, dropped_effects, dropped_deadlines, .. } =
             &self.trace;
         let has_failed = !causes.is_empty();
-        if !has_failed && actions.is_empty() && dropped_deadlines.is_empty() {
+        let lacks_entry = |input: &&DroppedInput| self.history.result(&input.name, input.nth).is_none();
+        let inputs = Vec::from_iter(self.trace.dropped_inputs.iter().filter(lacks_entry).cloned());
+        if !has_failed && inputs.is_empty() && actions.is_empty() && dropped_deadlines.is_empty() {
             return None;
         }
         let effects = dropped_effects.iter().filter(|_| has_failed);
@@ -293,6 +304,10 @@ impl Replay {
             };
             members.iter().filter_map(place).collect()
         };
+        let members = sagas.iter().flat_map(|(body, ..)| &body.members);
+        let paired = members.filter(|member| has_failed && member.is_paired);
+        let paired =
+            BTreeSet::from_iter(paired.filter_map(|member| self.history.result(&member.name, member.nth)));
         let sagas = sagas.iter().filter(|_| has_failed).map(|(body, undo, causes)| EndedSaga {
             after: body.after,
             body: places(&body.members),
@@ -318,6 +333,8 @@ impl Replay {
                 .collect(),
             actions: actions.collect(),
             dropped,
+            inputs,
+            paired: paired.into_iter().collect(),
         })
     }
 }
@@ -340,5 +357,7 @@ fn add_deadline(uses: &mut VecDeque<Dropped>, mut dropped: Dropped) {
 
 /// Of one name. They take about a sixth of the largest ending.
 const DEADLINES_MAX: usize = 256;
+/// The latest count. They must fit into an ending, and into the note of a resume.
+const INPUTS_MAX: usize = 256;
 /// Older failures count as handled, which is the safe answer. Searching all at each failure would take quadratic time.
 const HELD_MAX: usize = 256;

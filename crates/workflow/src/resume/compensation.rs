@@ -28,6 +28,10 @@ pub(super) fn find<'a>(planner: &Planner<'a>, acceptances: &[Operation<'a>]) -> 
     for operation in &judged {
         *counts.entry(&operation.entry.name).or_default() += 1;
     }
+    let paired = BTreeSet::from_iter(facts.ending.iter().flat_map(|ending| ending.paired.iter()));
+    // A pair is forward work. Only an effect without an undo action needs compensation by hand.
+    let unpaired = facts.all().filter(|operation| operation.stands && !paired.contains(&operation.place));
+    let first_unpaired = unpaired.map(|operation| operation.end).min().unwrap_or(usize::MAX);
     let mut found = Compensation::default();
     let mut unanswered = Vec::new();
     for operation in judged {
@@ -51,6 +55,7 @@ pub(super) fn find<'a>(planner: &Planner<'a>, acceptances: &[Operation<'a>]) -> 
             Some(Reverses::Failed) => entry.sort.is_effect(),
             Some(_) => entry.may_have_effect(),
             None if entry.mark.note.is_some() => !has_failed_undo,
+            None if paired.contains(&place) && place < first_unpaired && !entry.has_failed() => false,
             None => failures.reactions.contains(&place) && !planner.is_repeated(operation),
         };
         if needs_answer && !is_named && !choices.keeps(entry) {

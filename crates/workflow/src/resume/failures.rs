@@ -76,7 +76,8 @@ pub(super) fn find(
         search.suspect_unmarked_undo();
     }
     let trusts_effects = facts.all().any(|operation| operation.stands && !cut.contains(&operation.place));
-    if is_by_itself && !is_retried && !is_compensated && trusts_effects && !choices.keeps_all {
+    let is_unexplained = (is_by_itself && !is_retried && !is_compensated) || search.may_rewind_compensation();
+    if is_unexplained && trusts_effects && !choices.keeps_all {
         return Err(format!(
             "{BY_ITSELF}may have compensated before: name that with `undoes`, or give `keep-all`"
         ));
@@ -329,6 +330,16 @@ impl<'f> Search<'f> {
         for inner in self.levels.remove(&Some(saga)).unwrap_or_default() {
             self.keep(inner);
         }
+    }
+
+    /// Whether a saga has failed for a value, and the rewind covers an effect that may have been a reaction to that.
+    fn may_rewind_compensation(&self) -> bool {
+        let later = self.cut.iter().skip(1).map(|place| &self.facts.operations[place]);
+        let effects = Vec::from_iter(later.filter(|operation| operation.stands));
+        self.causes.contains(&Cause::Function)
+            && self.found.retried.is_empty()
+            && !effects.is_empty()
+            && !effects.iter().any(|effect| self.choices.is_compensation(effect.entry))
     }
 
     /// Release 0.1.4 has not marked an undo action that was a scope. So the effects just before the first marked one may be such.

@@ -20,7 +20,7 @@ use self::compensation::Compensation;
 use self::facts::{Facts, Operation, Reverses};
 use self::failures::Failures;
 pub(crate) use self::messages::{Message, runs_to_replace};
-use self::names::{FAILED, exact, listed, numbered};
+use self::names::{FAILED, exact, listed, numbered, own_name};
 use self::signals::Signals;
 use crate::format::ending::{Ending, UNRECORDED};
 use crate::format::failure::Failure;
@@ -88,7 +88,7 @@ pub(crate) fn plan(
     let facts = &Facts::new(history, ending);
     let choices = &typed.in_full(history);
     let target = choices.from.as_deref().map(|name| named(history, name)).transpose()?;
-    let cut = target.map(|target| later_than(history, target)).unwrap_or_default();
+    let cut = target.map(|target| covered(facts, target)).unwrap_or_default();
     let (failures, acceptances_from) = match (stop, target) {
         (Stop::Ended { outcome: Ok(_), .. }, None) => {
             return Err("it has completed: to repeat a part of it, rewind it to an operation".to_owned());
@@ -146,6 +146,15 @@ fn named(history: &History, typed: &str) -> Result<usize, String> {
         let names = BTreeSet::from_iter(history.operations().map(|(_, entry)| entry.name.as_str()));
         format!("it has no operation `{typed}`, only {}", listed(&names))
     })
+}
+
+/// The places that a rewind covers. A child that was dropped before the target may have its entry behind it.
+fn covered(facts: &Facts<'_>, target: usize) -> BTreeSet<usize> {
+    let later = later_than(facts.history, target);
+    let was_dropped_before = |operation: &Operation<'_>| {
+        !later.contains(&operation.end) && facts.follows(&facts.operations[&target], operation)
+    };
+    later.iter().copied().filter(|place| !was_dropped_before(&facts.operations[place])).collect()
 }
 
 /// The places of an operation and of all that follow it in the function. A resume records an operation again behind later ones that
@@ -232,7 +241,9 @@ impl<'a> Planner<'a> {
 
             Sort::Send if is_compensation => Fate::Renewed,
             Sort::Send if entry.has_failed() && is_void => Fate::Repeated,
-            Sort::Send if entry.has_failed() || (self.choices.keeps(entry) && !is_chosen) => Fate::Kept,
+            Sort::Send if entry.has_failed() || (self.keeps_message(entry, is_undone) && !is_chosen) => {
+                Fate::Kept
+            }
             Sort::Send if is_void || self.is_for_restarted_run(entry) => {
                 if let Some(Receiver::Started(run)) = &entry.mark.receiver {
                     self.restarted.insert(run);
@@ -265,6 +276,15 @@ impl<'a> Planner<'a> {
         let is_old =
             !matches!(self.stop, Stop::Paused) || self.facts.history.is_before_resume(operation.place);
         is_old && self.choices.repeats(operation.entry)
+    }
+
+    /// One that was undone takes its number, if the bare name may only say that another use is no compensation.
+    fn keeps_message(&self, entry: &Entry, is_undone: bool) -> bool {
+        let is_ambiguous = || {
+            let mut reactions = self.failures.reactions.iter().map(|place| &self.facts.operations[place]);
+            is_undone && reactions.any(|other| other.stands && own_name(other.entry) == own_name(entry))
+        };
+        self.choices.keeps(entry) && (self.choices.kept.contains(&exact(entry)) || !is_ambiguous())
     }
 
     /// A new run needs the signals that its predecessor has got.
@@ -342,6 +362,8 @@ impl<'a> Planner<'a> {
             renewed: Distances::new(entries.len(), renewed),
             unrecorded: self.renewed_by_name(),
             choices,
+            inputs: self.facts.ending.map(|ending| ending.inputs.clone()).unwrap_or_default(),
+            waived_deadlines: self.waived_deadlines(),
         };
         Plan { rewind, resumed, messages: self.messages, children }
     }
@@ -358,7 +380,18 @@ impl<'a> Planner<'a> {
         let dropped = self.fates.range(UNRECORDED..).filter(|(_, fate)| **fate == Fate::Renewed);
         let dropped =
             dropped.map(|(place, _)| Uses::one(&operations[place].entry.name, operations[place].entry.nth));
-        Vec::from_iter(BTreeSet::from_iter(unvoided.chain(dropped)))
+        let chosen = self.chosen_dropped_steps().map(|step| Uses::one(&step.name, step.nth));
+        Vec::from_iter(BTreeSet::from_iter(unvoided.chain(dropped).chain(chosen)))
+    }
+
+    /// The steps that the operator repeats, and of which only the note of an earlier resume knows.
+    fn chosen_dropped_steps(&self) -> impl Iterator<Item = &'a Entry> {
+        let facts = self.facts;
+        facts.history.dropped_steps().filter(move |step| {
+            let mut known =
+                facts.history.recorded().map(|(_, entry)| entry).chain(facts.all().map(|other| other.entry));
+            self.choices.repeats(step) && !known.any(|entry| entry.name == step.name && entry.nth == step.nth)
+        })
     }
 
     /// The effects without an entry that begin again, because the winner of their race does.
@@ -383,16 +416,20 @@ impl<'a> Planner<'a> {
         again.extend(self.repeated_losers().map(|loser| loser.place));
         let entry = |place: usize| entries.get(place).unwrap_or_else(|| self.facts.operations[&place].entry);
         let name = |place: &usize| entry(*place).name.clone();
-        let has_new_key = |place: &&usize| {
-            let is_renewed = renewed.contains(place) || self.fate(**place) == Fate::Renewed;
-            is_renewed && matches!(entry(**place).sort, Sort::Step | Sort::Child)
+        let has_new_key = |place: &usize| {
+            let is_renewed = renewed.contains(place) || self.fate(*place) == Fate::Renewed;
+            is_renewed && matches!(entry(*place).sort, Sort::Step | Sort::Child)
         };
+        let listed = again.iter().map(|place| (name(place), has_new_key(place)));
+        let listed =
+            Vec::from_iter(listed.chain(self.chosen_dropped_steps().map(|step| (step.name.clone(), true))));
+        let shown = || listed.iter().take(SHOWN_MAX);
         let deadlines = self.passed_deadlines().take(SHOWN_MAX);
         Resumed {
             is_changed: true,
-            repeated: again.iter().take(SHOWN_MAX).map(name).collect(),
-            renewed: again.iter().take(SHOWN_MAX).filter(has_new_key).map(name).collect(),
-            count: again.len() as u64,
+            repeated: shown().map(|(name, _)| name.clone()).collect(),
+            renewed: shown().filter(|(_, is_renewed)| *is_renewed).map(|(name, _)| name.clone()).collect(),
+            count: listed.len() as u64,
             details: ResumeDetails {
                 kept_signals: self
                     .signals

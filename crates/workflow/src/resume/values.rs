@@ -2,12 +2,13 @@
 //!
 //! The journal does not show how a value flows through the function. So every operation that follows one counts as its user.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::Operation;
 use super::names::{exact, own_name};
 use super::{Fate, Planner, Stop};
 use crate::format::journal::Sort;
+use crate::format::rewind::IMMINENT_MS;
 
 impl<'a> Planner<'a> {
     /// The sleeps until a time, which the function begins again. The fates of effects and signals are known.
@@ -117,6 +118,17 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
+    /// The names of the deadlines that the run may miss. The replay checks all others.
+    pub(super) fn waived_deadlines(&self) -> Option<BTreeSet<String>> {
+        let waived =
+            self.deadlines.iter().filter(|sleep| !self.is_race(sleep) || self.choices.repeats(sleep.entry));
+        let mut names = BTreeSet::from_iter(waived.map(|sleep| sleep.entry.name.clone()));
+        if let (Stop::Paused, Some((_, earlier))) = (self.stop, self.facts.history.waived_deadlines()) {
+            names.extend(earlier.iter().cloned());
+        }
+        (!self.stop.is_termination()).then_some(names)
+    }
+
     /// The times that a deadline may follow from: one of each name, and the nearest last.
     fn times_before(&self, sleep: &Operation<'_>) -> Vec<&'a Operation<'a>> {
         let facts = self.facts;
@@ -151,6 +163,3 @@ impl<'a> Planner<'a> {
         ))
     }
 }
-
-/// With less time left, the repeated operations are likely to miss a deadline. Missing it is safe, because the function handles that.
-const IMMINENT_MS: u64 = 60_000;

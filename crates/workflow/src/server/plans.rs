@@ -57,7 +57,7 @@ impl Server {
         cx: &mut Cx<Self>,
     ) -> Result<(Rewind, Resumed), Error> {
         self.check_calls_recorded(choices)?;
-        let Plan { rewind, mut resumed, messages, children } = {
+        let Plan { mut rewind, mut resumed, messages, children } = {
             let journal = Replay::of(self.entries().await, Setup::default(), None);
             let stop = match &self.phase {
                 Phase::Ended { at_ms, outcome } => {
@@ -69,6 +69,9 @@ impl Server {
         };
         if !resumed.details.awaited_signals.is_empty() && !Features::of(cx).resume_facts {
             return Err(Error::needs_version(4, "resumes that wait for a signal again"));
+        }
+        if !Features::of(cx).resume_facts {
+            rewind.waived_deadlines = None;
         }
         let statuses = statuses(&messages, cx).await?;
         let replaced = resume::runs_to_replace(&messages, &statuses).map_err(|reason| refusal(&reason))?;

@@ -30,6 +30,7 @@ mod restarts;
 mod restores;
 mod resume_choices;
 mod resume_guards;
+mod resume_kept;
 mod resume_maps;
 mod resume_progress;
 mod resume_races;

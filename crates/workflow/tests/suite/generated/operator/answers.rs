@@ -41,7 +41,7 @@ impl Question {
             ("ran after the failure", Self::Compensation),
             ("has failed by itself", Self::ByItself),
             ("may answer", Self::Signal),
-            ("miss it again", Self::Deadline),
+            ("miss it", Self::Deadline),
             ("may set a deadline", Self::Time),
             ("gone on from the timeout", Self::Timeout),
             ("would have no effect", Self::Message),

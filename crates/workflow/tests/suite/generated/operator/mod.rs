@@ -95,8 +95,8 @@ impl Operator {
     async fn judge(&self, summary: &Summary) -> sim::Result {
         self.case.count(summary.status.name());
         let reason = summary.reason.as_deref().unwrap_or_default();
-        let asks =
-            is_question(reason) && (self.class.operating == Operating::WithQuestions || self.has_rewound);
+        let asks = (is_question(reason) || reason.contains(KEPT_FAILURE))
+            && (self.class.operating == Operating::WithQuestions || self.has_rewound);
         let has_changed_branch = reason.contains("has left out") && self.case.program.has_branches();
         self.case
             .judge(summary, self.class.may_pause || asks || has_changed_branch || self.is_switched())
@@ -167,6 +167,8 @@ impl Operator {
             let mut answers = Answers::default();
             answers.add(&self.case, reason).await?;
             self.resume(run, Status::Paused, answers).await?;
+        } else if reason.contains(KEPT_FAILURE) {
+            self.log("accept", run.accept().await);
         } else if reason.contains("an undo action has failed") {
             answers::undo_by_hand(&self.case, run).await?;
 
@@ -334,5 +336,7 @@ impl Operator {
     }
 }
 
+/// The one question whose answer is an acceptance.
+const KEPT_FAILURE: &str = "accept its earlier failure";
 /// Enough for an interruption, and for a resume after each of two outages.
 const COMMANDS: u32 = 5;

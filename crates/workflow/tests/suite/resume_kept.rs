@@ -1,0 +1,215 @@
+//! What a resume keeps must still fit what it repeats. These cases come from generated programs.
+
+use sim::SECOND;
+use workflow::{Failure, Resume, Workflow};
+
+use super::flows::*;
+use super::resumes::{act, assert_refused, effects};
+
+#[test]
+fn a_dropped_step_does_not_use_its_idempotency_key_for_another_input() {
+    async fn drawn(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let number = wf.random("number").await;
+        _ = wf.timeout("limit", SECOND / 2, act(&wf, &ran, "pay").input(&number)).await;
+        Ok(String::new())
+    }
+    on_strict(drawn, defaults, async |site, ran| {
+        site.begin("a", 0).await;
+        site.result("a").await?;
+        site.resume("a", Resume::new().from("number")).await?;
+        assert_paused(&site.after(5, "a").await, "`repeat pay`");
+        assert_eq!(site.resume("a", Resume::new().repeat("pay")).await?.renewed, ["pay"]);
+        site.result("a").await?;
+        assert_eq!(effects(&ran), "pay pay'");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_pause_does_not_offer_to_repeat_a_failure_whose_fallback_stands() {
+    async fn paying(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let number = wf.random("number").await;
+        if act(&wf, &ran, "card").input(&number).await.is_err() {
+            act(&wf, &ran, "invoice").await?;
+        }
+        act(&wf, &ran, "ship").await.map(|()| String::new())
+    }
+    on_strict(paying, defaults, async |site, ran| {
+        ran.note("break card");
+        site.fail(&ran, "ship", 0).await;
+        site.resume("a", Resume::new().repeat("number")).await?;
+        assert_paused(&site.after(5, "a").await, "accept its earlier failure, because `invoice` stands");
+        assert!(site.accept("a").await);
+        site.result("a").await?;
+        assert_eq!(effects(&ran), "card invoice ship ship");
+        Ok(())
+    });
+}
+
+/// Each of two rounds prints a label for a new booking.
+async fn labels(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+    for _ in 0..2 {
+        let number = wf.random("number").await;
+        act(&wf, &ran, "book").await?;
+        if wf.step("label", async |_| Ok(number)).input(&number).await? != number {
+            ran.note("misled");
+        }
+    }
+    act(&wf, &ran, "ship").await.map(|()| String::new())
+}
+
+#[test]
+fn a_pause_offers_to_repeat_only_the_round_that_has_changed() {
+    on_strict(labels, defaults, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        site.resume("a", Resume::new().repeat("number#2")).await?;
+        assert_paused(&site.after(5, "a").await, "`repeat label#2`");
+        Ok(())
+    });
+}
+
+#[test]
+fn no_copy_of_the_function_gets_a_result_that_a_pause_has_withheld() {
+    on_strict(labels, defaults, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        site.resume("a", Resume::new().repeat("number#2").repeat("book#2")).await?;
+        assert_paused(&site.after(5, "a").await, "before the resume");
+        site.resume("a", Resume::new().repeat("label")).await?;
+        site.result("a").await?;
+        assert_eq!(ran.count("misled"), 0);
+        Ok(())
+    });
+}
+
+/// It ships before a deadline.
+async fn urgent(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+    let end = wf.now("start").await + 20 * SECOND;
+    act(&wf, &ran, "pack").await?;
+    let number = wf.random("number").await;
+    tokio::select! {
+        shipped = act(&wf, &ran, "ship").input(&number) => shipped?,
+        _ = wf.sleep_until("end", end) => return Ok("late".to_owned()),
+    }
+    act(&wf, &ran, "mail").await.map(|()| "in time".to_owned())
+}
+
+#[test]
+fn a_passed_deadline_that_had_never_begun_pauses_the_run() {
+    on_strict(urgent, defaults, async |site, ran| {
+        site.fail(&ran, "pack", 0).await;
+        site.world.run_for(30 * SECOND).await;
+        site.resume("a", Resume::new()).await?;
+        assert_paused(&site.after(5, "a").await, "the deadline `end` has passed");
+        assert_eq!(effects(&ran), "pack pack");
+        assert!(site.accept("a").await);
+        assert_eq!(site.result("a").await?, "late");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_repetition_that_ends_a_pause_has_its_deadline_checked() {
+    on_strict(urgent, defaults, async |site, ran| {
+        site.fail(&ran, "mail", 0).await;
+        site.resume("a", Resume::new().repeat("number")).await?;
+        assert_paused(&site.after(30, "a").await, "`repeat ship`");
+        site.resume("a", Resume::new().repeat("ship")).await?;
+        assert_paused(&site.after(5, "a").await, "`repeat start#1`");
+        site.resume("a", Resume::new().repeat("start#1")).await?;
+        assert_eq!(site.result("a").await?, "in time");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_pair_after_the_failure_is_a_question_only_if_an_unpaired_effect_stands() {
+    async fn nested(wf: Workflow, Outside { ran, .. }: Outside, charges: u64) -> Outcome {
+        if charges > 0 {
+            act(&wf, &ran, "charge").await?;
+        }
+        let (outer, inner) = (wf.saga(), wf.saga());
+        let body = async {
+            let shipped = outer.with_undo(act(&wf, &ran, "ship"), act(&wf, &ran, "recall")).await;
+            inner.run(inner.with_undo(act(&wf, &ran, "book"), act(&wf, &ran, "release"))).await?;
+            shipped.map(|()| String::new())
+        };
+        outer.run(body).await
+    }
+    on_strict(nested, defaults, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["ship"]);
+        Ok(site.result("a").await.map(drop)?)
+    });
+    on_strict(nested, defaults, async |site, ran| {
+        site.fail(&ran, "ship", 1).await;
+        assert_refused(site.resume("a", Resume::new()).await, "`book` ran after the failure");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_rewind_asks_about_compensation_in_a_saga_that_has_failed_for_a_value() {
+    async fn rejected(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let saga = wf.saga();
+        let body = async {
+            for name in ["charge", "check", "refund"] {
+                act(&wf, &ran, name).await?;
+            }
+            Err(Failure::new("rejected"))
+        };
+        saga.run(body).await
+    }
+    on_strict(rejected, defaults, async |site, ran| {
+        site.fail(&ran, "nothing", 0).await;
+        let rewind = Resume::new().from("check");
+        assert_refused(site.resume("a", rewind.clone()).await, "has failed by itself");
+        assert_eq!(site.resume("a", rewind.undoes("refund", "charge")).await?.repeated, ["charge", "check"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_rewind_keeps_a_child_that_was_dropped_before_its_target() {
+    async fn parent(wf: Workflow, Outside { ran, flows, .. }: Outside, depth: u64) -> Outcome {
+        if depth > 0 {
+            return wf.uncancellable(wf.sleep("work", 9 * SECOND)).await.map(|()| String::new());
+        }
+        _ = wf.timeout("limit", SECOND, wf.child("order", &flows, &1)).await;
+        let shipped = act(&wf, &ran, "ship").await;
+        wf.uncancellable(wf.sleep("rest", SECOND)).await?;
+        shipped.map(|()| String::new())
+    }
+    on_strict(parent, defaults, async |site, _| {
+        site.begin("a", 0).await;
+        site.after(3, "a").await;
+        site.with(async |store| run(&store, "a").cancel().await).await?;
+        site.result("a").await.unwrap_err();
+        let rewind = Resume::new().from("ship").repeat("failed:limit").keep_all();
+        assert!(!site.resume("a", rewind).await?.renewed.contains(&"order".to_owned()));
+        Ok(())
+    });
+}
+
+#[test]
+fn keeping_one_use_of_a_start_does_not_keep_another_that_was_undone() {
+    async fn starter(wf: Workflow, Outside { ran, flows, .. }: Outside, depth: u64) -> Outcome {
+        if depth > 0 {
+            return Ok(String::new());
+        }
+        let [first, second] = ["b", "c"].map(|key| flows.key(key));
+        let saga = wf.saga();
+        let body = async {
+            saga.with_undo(wf.start("errand", &first, &1), act(&wf, &ran, "recall")).await?;
+            let shipped = act(&wf, &ran, "ship").await;
+            wf.start("errand", &second, &1).await?;
+            shipped.map(|()| String::new())
+        };
+        saga.run(body).await
+    }
+    on_strict(starter, defaults, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        assert_refused(site.resume("a", Resume::new()).await, "`keep errand`");
+        assert_eq!(site.resume("a", Resume::new().keep("errand")).await?.repeated, ["errand", "ship"]);
+        Ok(())
+    });
+}
