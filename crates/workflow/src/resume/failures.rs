@@ -230,7 +230,15 @@ impl<'f> Search<'f> {
         let may_stand = |later: &&Operation<'_>| {
             later.stands || (facts.ending.is_none() && later.entry.sort == Sort::Sleep)
         };
-        let fallbacks = || self.followers(failed, level).filter(may_stand);
+        // The last execution may have failed before it came to a kept effect, which is then in none of its sagas.
+        let is_unreached = |later: &&Operation<'_>| {
+            level.is_some() && later.sagas.is_empty() && facts.history.is_before_resume(later.place)
+        };
+        let fallbacks = || {
+            self.followers(failed, level)
+                .chain(self.followers(failed, None).filter(is_unreached))
+                .filter(may_stand)
+        };
         let precedes_causes =
             |later| known.is_some_and(|known| !known.iter().any(|cause| facts.follows(later, cause)));
 

@@ -88,7 +88,7 @@ pub(crate) fn plan(
     let facts = &Facts::new(history, ending);
     let choices = &typed.in_full(history);
     let target = choices.from.as_deref().map(|name| named(history, name)).transpose()?;
-    let cut = target.map(|target| covered(facts, target)).unwrap_or_default();
+    let cut = target.map(|target| covered(facts, target, choices)).transpose()?.unwrap_or_default();
     let (failures, acceptances_from) = match (stop, target) {
         (Stop::Ended { outcome: Ok(_), .. }, None) => {
             return Err("it has completed: to repeat a part of it, rewind it to an operation".to_owned());
@@ -149,12 +149,52 @@ fn named(history: &History, typed: &str) -> Result<usize, String> {
 }
 
 /// The places that a rewind covers. A child that was dropped before the target may have its entry behind it.
-fn covered(facts: &Facts<'_>, target: usize) -> BTreeSet<usize> {
-    let later = later_than(facts.history, target);
+fn covered(facts: &Facts<'_>, target: usize, choices: &Resume) -> Result<BTreeSet<usize>, String> {
+    let mut later = later_than(facts.history, target);
+    let unordered = unordered_with(facts.history, target);
+    for Operation { place, entry, .. } in
+        facts.all().filter(|effect| effect.stands && !effect.entry.has_failed())
+    {
+        if !later.contains(place)
+            || !unordered.contains(&(entry.name.as_str(), entry.nth))
+            || choices.repeats(entry)
+        {
+            continue;
+        }
+        if !choices.keeps(entry) {
+            return Err(format!(
+                "a deploy may have added `{}` before the target of the rewind: if so, give `keep {exact}`, or else `repeat {exact}`",
+                entry.name,
+                exact = exact(entry)
+            ));
+        }
+        later.remove(place);
+    }
     let was_dropped_before = |operation: &Operation<'_>| {
         !later.contains(&operation.end) && facts.follows(&facts.operations[&target], operation)
     };
-    later.iter().copied().filter(|place| !was_dropped_before(&facts.operations[place])).collect()
+    Ok(later.iter().copied().filter(|place| !was_dropped_before(&facts.operations[place])).collect())
+}
+
+/// The operations that another build has first recorded after a resume, before the function had repeated the target or a later
+/// operation. Nothing shows whether it had passed the target then.
+fn unordered_with(history: &History, target: usize) -> BTreeSet<(&str, u64)> {
+    let target = &history.entries()[target];
+    let mut firsts = BTreeMap::new();
+    let mut unordered = BTreeSet::new();
+    let mut passed_in_resume = 0;
+    for (place, entry) in history.recorded() {
+        let id = (entry.name.as_str(), entry.nth);
+        let first = *firsts.entry(id).or_insert(place);
+        let Some(&origin) = firsts.get(&(target.name.as_str(), target.nth)) else { continue };
+        let resume = history.resumes_before(place);
+        if first == place && resume > passed_in_resume && entry.build() != history.entries()[origin].build() {
+            unordered.insert(id);
+        } else if first >= origin && !unordered.contains(&id) {
+            passed_in_resume = resume;
+        }
+    }
+    unordered
 }
 
 /// The places of an operation and of all that follow it in the function. A resume records an operation again behind later ones that

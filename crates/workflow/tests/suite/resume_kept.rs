@@ -3,6 +3,7 @@
 use sim::SECOND;
 use workflow::{Failure, Resume, Workflow};
 
+use super::builds::on_build;
 use super::flows::*;
 use super::resumes::{act, assert_refused, effects};
 
@@ -211,5 +212,60 @@ fn keeping_one_use_of_a_start_does_not_keep_another_that_was_undone() {
         assert_refused(site.resume("a", Resume::new()).await, "`keep errand`");
         assert_eq!(site.resume("a", Resume::new().keep("errand")).await?.repeated, ["errand", "ship"]);
         Ok(())
+    });
+}
+
+#[test]
+fn a_failure_stays_although_the_last_execution_has_not_reached_its_fallback() {
+    async fn paying(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let saga = wf.saga();
+        let body = async {
+            if saga.with_undo(act(&wf, &ran, "pay"), act(&wf, &ran, "refund")).await.is_err() {
+                saga.with_undo(act(&wf, &ran, "book"), act(&wf, &ran, "release")).await?;
+                act(&wf, &ran, "invoice").await?;
+            }
+            act(&wf, &ran, "ship").await.map(|()| String::new())
+        };
+        saga.run(body).await
+    }
+    on_strict(paying, defaults, async |site, ran| {
+        ran.note("break pay");
+        site.fail(&ran, "ship", 0).await;
+        ran.note("break book");
+        site.resume("a", Resume::new()).await?;
+        site.result("a").await.unwrap_err();
+        assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["book"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_rewind_asks_about_a_step_that_a_deploy_has_added_during_a_resume() {
+    async fn steps(wf: Workflow, ran: Ran, names: &str) -> Outcome {
+        for name in names.split(' ') {
+            act(&wf, &ran, name).await?;
+        }
+        Ok(String::new())
+    }
+    let ran = Ran::default();
+    let old =
+        declared(&ran, |wf, outside, _| steps(wf, outside.ran, "book pack ship"), |kind| kind.build_id("A"));
+    on_build(1, old, move |site| {
+        let ran = ran.cleared();
+        let new = declared(
+            &ran,
+            |wf, outside, _| steps(wf, outside.ran, "book pay pack ship"),
+            |kind| kind.build_id("B"),
+        );
+        async move {
+            site.fail(&ran, "ship", 0).await;
+            site.switch_to(new).await;
+            site.resume("a", Resume::new().repeat("book")).await?;
+            site.result("a").await?;
+            let rewind = Resume::new().from("pack");
+            assert_refused(site.resume("a", rewind.clone()).await, "`keep pay#1`");
+            assert_eq!(site.resume("a", rewind.keep("pay#1")).await?.repeated, ["pack", "ship"]);
+            Ok(())
+        }
     });
 }

@@ -31,6 +31,7 @@ enum Question {
     Timeout,
     Message,
     LostPause,
+    Order,
     Repeat,
 }
 
@@ -46,6 +47,7 @@ impl Question {
             ("gone on from the timeout", Self::Timeout),
             ("would have no effect", Self::Message),
             ("terminated, and has not recorded", Self::LostPause),
+            ("before the target of the rewind", Self::Order),
             ("with `repeat ", Self::Repeat),
         ];
         known.into_iter().find(|(words, _)| text.contains(words)).map(|(_, question)| question)
@@ -78,7 +80,8 @@ impl Answers {
             Question::Signal if self.keeps_signal(case, &shown[0], keeps[0]) => self.keep(keeps[0]),
             Question::Time if !keeps[0].contains(" start#") => self.keep(keeps[0]),
             Question::Timeout => self.keep(keeps[0]),
-            Question::Handled | Question::Signal | Question::Time => {
+            Question::Order if self.precedes_target(case, &shown[0], keeps[0]) => self.keep(keeps[0]),
+            Question::Handled | Question::Order | Question::Signal | Question::Time => {
                 self.choose(|choices| choices.repeat(repeats[0]))
             }
             Question::Compensation => {
@@ -114,6 +117,13 @@ impl Answers {
 
     fn keep(&mut self, name: &str) {
         self.choose(|choices| choices.keep(name));
+    }
+
+    fn precedes_target(&self, case: &Case, shown: &Shown, operation: &str) -> bool {
+        let before = case.program.root.labels_before("", self.target.as_ref().unwrap()).unwrap();
+        let entries = shown.entries().filter(|entry| numbered(entry) == operation);
+        let mut uses = entries.filter_map(|entry| use_of(&case.program, entry));
+        uses.all(|(node, path)| node.labels_of_operations(&path).iter().any(|label| before.contains(label)))
     }
 
     /// Says what the operations of this name have reversed.

@@ -281,7 +281,11 @@ impl Operator {
             }
         };
         self.expect(status, &answers, &listed);
-        let resumed = run.resume_with(answers.choices).await;
+        let mut resumed = run.resume_with(answers.choices).await;
+        // A terminated run keeps its deadlines, and one may pass between the two calls.
+        if let (Ok(resumed), Status::Terminated) = (&mut resumed, status) {
+            resumed.details.passed_deadlines.retain(|name| listed.details.passed_deadlines.contains(name));
+        }
         if resumed != Ok(listed) {
             self.case.note(format_args!("{resumed:?}"));
             self.case.record(Event::Complaint("a resume differs from its dry run"));
