@@ -294,6 +294,7 @@ impl<'a> Planner<'a> {
 
             // A wait has an entry only if it was cancelled.
             Sort::Sleep | Sort::Wait if is_void => Fate::Repeated,
+            Sort::Sleep if operation.is_some_and(|sleep| self.may_have_fallback(sleep)) => Fate::Kept,
             Sort::Sleep if self.failures.reactions.contains(&place) && !is_handled => Fate::Repeated,
             Sort::Sleep if self.is_late(place) => Fate::Repeated,
 

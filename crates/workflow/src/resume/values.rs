@@ -50,6 +50,12 @@ impl<'a> Planner<'a> {
             && self.fates.range(..sleep).next().is_some()
     }
 
+    /// Without an ending, any sleep may be a timeout. If its race began again, the other branch could join an effect that stays.
+    pub(super) fn may_have_fallback(&self, sleep: &'a Operation<'a>) -> bool {
+        let stays = |later: &Operation<'_>| later.stands && !self.compensation.actions.contains(&later.place);
+        self.facts.ending.is_none() && self.facts.followers(sleep).any(stays)
+    }
+
     /// Whether its end would drop other operations. Any other sleep only ends at once.
     fn is_race(&self, sleep: &Operation<'_>) -> bool {
         let has_won = self.failures.retried.contains(&sleep.place) && sleep.entry.result.is_ok();

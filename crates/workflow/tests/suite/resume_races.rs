@@ -213,6 +213,21 @@ fn a_timeout_that_has_ended_beside_the_cause_is_not_kept() {
 }
 
 #[test]
+fn an_old_timeout_after_the_failure_stays_with_its_fallback() {
+    async fn late(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let shipped = act(&wf, &ran, "ship").await;
+        let paid = wf.timeout("limit", 5 * SECOND, wf.signal::<()>("paid")).await;
+        act(&wf, &ran, if paid.is_ok() { "receipt" } else { "invoice" }).await?;
+        shipped.map(|()| String::new())
+    }
+    at(3, late, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        assert_eq!(site.resume("a", Resume::new().keep("invoice")).await?.repeated, ["ship"]);
+        Ok(())
+    });
+}
+
+#[test]
 fn an_old_deadline_outside_a_saga_gets_a_new_time() {
     async fn late(wf: Workflow, _: Outside, _: u64) -> Outcome {
         let end = wf.now("start").await + 5 * SECOND;
