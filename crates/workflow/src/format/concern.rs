@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::format::journal::Entry;
 use crate::format::mark::Note;
 
-/// A note from below version 4 of the store has none, and accepts everything before it.
+/// A note from below version 4 of the store has none. It accepts everything before it, but no divergence if it is for a saga.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Concern {
     /// The function does not reach the operations that were stored before.
@@ -42,6 +42,11 @@ impl Concern {
 }
 
 impl Entry {
+    /// Whether this acceptance lets the function leave out the operations before it.
+    pub(crate) fn accepts_path(&self) -> bool {
+        matches!(self.mark.concern, None | Some(Concern::Path)) && !self.accepts_unfinished_saga()
+    }
+
     /// Whether it accepts that a saga has not undone its work. The operator may have done that by hand.
     pub(crate) fn accepts_unfinished_saga(&self) -> bool {
         match (self.mark.note, &self.mark.concern, &self.result) {

@@ -26,7 +26,7 @@ pub(crate) struct Ending {
     pub(crate) sagas: Vec<EndedSaga>,
     /// The sleeps that have won a race.
     pub(crate) timeouts: Vec<usize>,
-    /// For such a sleep, the results that the losing branch had taken.
+    /// For such a sleep, or a failure that has ended a join, the results that the losing branch had taken.
     pub(crate) overtaken: Vec<(usize, Places)>,
     /// The effects and deadlines that have lost a race.
     pub(crate) dropped: Vec<Dropped>,

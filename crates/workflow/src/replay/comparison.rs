@@ -46,6 +46,7 @@ impl Replay {
         missed
             .or_else(|| self.lost_patch())
             .or_else(|| self.early_failure())
+            .or_else(|| self.failed_substitute())
             .or_else(|| self.lost_failure(end))
             .or_else(|| self.early_end(end?))
     }
@@ -133,6 +134,37 @@ impl Replay {
         host::reached("a failure has kept a workflow from the effects of another build");
         let failed = (!fork.is_of_saga).then(|| entry.name.clone());
         Some(Difference::EarlyFailure { failed, skipped: skipped.name.to_owned() })
+    }
+
+    /// An effect has failed where another build had begun a different one. The results of a parallel branch may have moved the
+    /// frontier past that, so that it only seems to be removed.
+    fn failed_substitute(&self) -> Option<Difference> {
+        let mut failures =
+            self.cursor.failed_effects.iter().filter(|_| self.rules.keep(Rule::NoInsertedFailure));
+        failures.find_map(|&(place, begun_after)| {
+            let failed = &self.history.entries()[place];
+            let effects_upon = |result| {
+                let earlier = self
+                    .stored_after(result)
+                    .take_while(move |stored| stored.place.is_some_and(|at| at < place));
+                earlier.filter(move |stored| {
+                    stored.is_effect()
+                        && stored.mark.taken == Some(result)
+                        && stored.mark.build != failed.mark.build
+                })
+            };
+            // A refusal has no effect, but the reaction to it may have undone one.
+            let matters =
+                |at: usize| self.history.entries()[at].may_have_effect() || effects_upon(at).next().is_some();
+            let skipped = effects_upon(begun_after).find(|effect| {
+                !effect.is_reached && !effect.is_inserted && effect.place.is_some_and(matters)
+            })?;
+            let is_tolerated = self.builds_that_took(place).contains(&skipped.mark.build);
+            (!is_tolerated).then(|| Difference::EarlyFailure {
+                failed: Some(failed.name.clone()),
+                skipped: skipped.name.to_owned(),
+            })
+        })
     }
 
     /// A deploy has removed a failure to which another build has reacted, perhaps by undoing results that the function now uses.

@@ -15,6 +15,9 @@ pub(super) struct Cursor {
     pub(super) wait: usize,
     /// The latest failure since the last check.
     pub(super) fork: Option<Fork>,
+    /// The effects that have failed since then, and from which no execution has gone on. Each has its own place, and that of the
+    /// latest result before it began.
+    pub(super) failed_effects: Vec<(usize, usize)>,
     /// How many of the journal's failures the function has taken without a gap, and whether one of them is another build's.
     taken_failures: usize,
     has_foreign_failure: bool,
@@ -53,6 +56,12 @@ impl Cursor {
             if is_recorded_later && begun_after >= fork.place {
                 fork.course = Course::Followed;
             }
+        }
+        if entry.sort != Sort::Signal && !entry.is_inserted {
+            self.failed_effects.retain(|(failed, _)| *failed > begun_after.min(place));
+        }
+        if entry.sort.is_effect() && entry.result.is_err() && !entry.is_cancellation() {
+            self.failed_effects.push((place, begun_after));
         }
         match entry.sort {
             _ if entry.result.is_err() => self.fork_at(entry, place),

@@ -188,7 +188,7 @@ impl Replay {
 
     /// `place` and `mark` are those of the stored operation. A later resume may change the target again, which nobody has accepted.
     fn is_target_accepted(&self, id: &Id, place: Option<usize>, mark: &Mark) -> bool {
-        self.history.acceptances().any(|(note, concern)| {
+        self.history.accepted_differences().any(|(note, concern)| {
             (mark.is_accepted || place.is_some_and(|place| place < note))
                 && concern.is_none_or(|concern| concern.covers_target(&id.name, id.nth))
                 && !self.history.has_new_values_since(note)
@@ -212,6 +212,7 @@ impl Replay {
             self.guard.diverged = None;
         }
         self.cursor.fork = None;
+        self.cursor.failed_effects.clear();
     }
 
     pub(super) fn enforce(&mut self, difference: &Difference) {

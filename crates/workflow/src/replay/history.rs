@@ -106,7 +106,7 @@ impl History {
             }
             Note::Accepted => {
                 self.acceptances.push(place);
-                if matches!(entry.mark.concern, None | Some(Concern::Path)) {
+                if entry.accepts_path() {
                     self.accepted = place;
                 }
             }
@@ -222,9 +222,14 @@ impl History {
         self.accepted
     }
 
-    /// The acceptances with their places. One without a concern accepts everything before it.
+    /// The acceptances with their places. One without a concern fits any.
     pub(super) fn acceptances(&self) -> impl Iterator<Item = (usize, Option<&Concern>)> {
         self.acceptances.iter().map(|place| (*place, self.entries[*place].mark.concern.as_ref()))
+    }
+
+    /// Those that may be for a difference between the function and its journal.
+    pub(super) fn accepted_differences(&self) -> impl Iterator<Item = (usize, Option<&Concern>)> {
+        self.acceptances().filter(|(place, _)| !self.entries[*place].accepts_unfinished_saga())
     }
 
     pub(super) fn gaps(&self) -> &[Gap] {

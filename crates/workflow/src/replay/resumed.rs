@@ -142,7 +142,7 @@ impl Replay {
             let left_ms = mark.until_ms?.saturating_sub(resumed_ms);
             let time = &history.entries()[mark.time.filter(|time| *time < resume)?];
             let concern = Concern::Deadline(name.clone());
-            let is_accepted = history.acceptances().any(|(note, accepted)| {
+            let is_accepted = history.accepted_differences().any(|(note, accepted)| {
                 note > resume && accepted.is_none_or(|accepted| *accepted == concern)
             });
             if is_accepted || waived.contains(name) || mark.undoes.is_some() || self.stored(sleep).is_some() {
@@ -246,8 +246,9 @@ impl Replay {
             let difference =
                 Difference::BypassedUndo { undo: undo.name.clone(), nth: undo.nth, reversed: name.clone() };
             let is_same = |concern: &Concern| *concern == difference.concern();
-            let is_accepted =
-                history.acceptances().any(|(note, concern)| note > place && concern.is_none_or(is_same));
+            let is_accepted = history
+                .accepted_differences()
+                .any(|(note, concern)| note > place && concern.is_none_or(is_same));
             (!is_accepted).then_some(difference)
         })
     }

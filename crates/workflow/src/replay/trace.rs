@@ -40,6 +40,8 @@ pub(crate) struct Trace {
     actions: BTreeMap<u64, Option<Vec<Uses>>>,
     /// By the place of a sleep that has won a race, the results that the losing branch had taken.
     timeouts: BTreeMap<usize, BTreeSet<usize>>,
+    /// Likewise for a failure, as in `try_join!`.
+    failed_joins: BTreeMap<usize, BTreeSet<usize>>,
     dropped_effects: Vec<Dropped>,
     dropped_inputs: VecDeque<DroppedInput>,
     /// By name. A loop may drop one in each round.
@@ -120,6 +122,8 @@ impl Trace {
         if entries.get(self.last).is_some_and(|winner| winner.sort == Sort::Sleep && winner.result.is_ok()) {
             let since = self.taken[self.round - 1].1;
             self.overtake(self.chain(since, begun_round));
+        } else if entries.get(self.last).is_some_and(Entry::has_failed) {
+            self.fail_join(begun_round);
         }
         self.dropped_inputs.extend(DroppedInput::of(id));
         if self.dropped_inputs.len() > INPUTS_MAX {
@@ -147,6 +151,17 @@ impl Trace {
     pub(crate) fn overtake(&mut self, rounds: Vec<usize>) {
         let places = rounds.into_iter().map(|round| self.taken[round - 1].0);
         self.timeouts.entry(self.last).or_default().extend(places);
+    }
+
+    /// The last result is a failure, and has ended the branch of an operation that began in this round.
+    fn fail_join(&mut self, begun_round: usize) {
+        let Some(&(_, since)) = self.taken.last() else { return };
+        let rounds = self.chain(since, begun_round);
+        // A branch that began before the failed operation may have time to run again.
+        if rounds.last().is_some_and(|first| self.taken[first - 1].1 == since) {
+            let places = rounds.into_iter().map(|round| self.taken[round - 1].0);
+            self.failed_joins.entry(self.last).or_default().extend(places);
+        }
     }
 
     /// Whether the innermost of these blocks has an undo action of its own.
@@ -318,7 +333,8 @@ impl Replay {
             operations: places(&blocks[block].members),
             reversed: reversed.clone(),
         });
-        let overtaken = timeouts.iter().filter(|(_, results)| has_failed && !results.is_empty());
+        let winners = timeouts.iter().chain(&self.trace.failed_joins);
+        let overtaken = winners.filter(|(_, results)| has_failed && !results.is_empty());
         let (held, beside) = self.trace.held_failures(&self.history);
         Some(Ending {
             entries: self.history.entries().len(),
@@ -329,7 +345,7 @@ impl Replay {
             sagas: sagas.collect(),
             timeouts: timeouts.keys().copied().collect(),
             overtaken: overtaken
-                .map(|(sleep, results)| (*sleep, results.iter().copied().collect()))
+                .map(|(winner, results)| (*winner, results.iter().copied().collect()))
                 .collect(),
             actions: actions.collect(),
             dropped,

@@ -127,7 +127,7 @@ pub(crate) fn plan(
     // The rows of signals and values depend on the fates of the entries around them.
     let entries = || facts.all().map(|operation| (operation.place, operation.entry));
     planner.judge(entries().filter(|(_, entry)| entry.sort != Sort::Value))?;
-    planner.check_timeouts()?;
+    planner.check_overtaken()?;
     planner.prepare_signals();
     planner.judge(history.signals())?;
     planner.deadlines = planner.repeated_deadlines();
@@ -334,27 +334,29 @@ impl<'a> Planner<'a> {
         is_restarted && entry.mark.undoes.is_none()
     }
 
-    /// The operations that had ended inside a timeout which stays, each with that sleep. It wins again before they can run.
+    /// The operations that had ended in a branch that a kept timeout or failure drops, each with that winner. It wins again before they can run.
     fn overtaken(&self) -> impl Iterator<Item = (&'a Operation<'a>, &'a Operation<'a>)> {
         let Facts { ending, operations, .. } = self.facts;
-        let timeouts = ending.iter().flat_map(|ending| &ending.overtaken);
-        timeouts.filter(|(sleep, _)| self.fate(*sleep) == Fate::Kept).flat_map(move |(sleep, results)| {
-            results.iter().filter_map(move |place| operations.get(&place).zip(operations.get(sleep)))
+        let races = ending.iter().flat_map(|ending| &ending.overtaken);
+        races.filter(|(winner, _)| self.fate(*winner) == Fate::Kept).flat_map(move |(winner, results)| {
+            results.iter().filter_map(move |place| operations.get(&place).zip(operations.get(winner)))
         })
     }
 
     /// Asks before the function goes on without an effect that it has had.
-    fn check_timeouts(&self) -> Result<(), String> {
+    fn check_overtaken(&self) -> Result<(), String> {
         let lost = self.overtaken().find(|(Operation { place, entry, .. }, _)| {
             self.fate(*place) == Fate::Renewed && !entry.has_failed() && !self.choices.keeps(entry)
         });
-        let Some((operation, sleep)) = lost else { return Ok(()) };
+        let Some((operation, winner)) = lost else { return Ok(()) };
+        let (kind, position) =
+            if winner.entry.has_failed() { ("failure of", "beside") } else { ("timeout", "around") };
         Err(format!(
-            "`{}` would not run again, because the function has gone on from the timeout `{}` around it: \
+            "`{}` would not run again, because the function has gone on from the {kind} `{}` {position} it: \
              give `repeat {FAILED}{}` to repeat both, or `keep {}` to go on without it",
             operation.entry.name,
-            sleep.entry.name,
-            exact(sleep.entry),
+            winner.entry.name,
+            exact(winner.entry),
             exact(operation.entry)
         ))
     }

@@ -23,22 +23,22 @@ impl Server {
         }
         let Some(reason) = self.acceptable_reason() else { return false };
         let result = Payload::of(reason).map_err(Failure::from);
-        let concern = self.checks.concern.take();
+        let mut note =
+            Entry::note(Note::Accepted, "accepted".to_owned(), result, &definition(cx).build, now_ms(cx));
+        note.mark.concern = self.checks.concern.take();
+        let concern = note.mark.concern.as_ref();
+        let is_of_path = note.accepts_path();
         self.checks.is_acceptable = false;
-        if matches!(concern, None | Some(Concern::Path | Concern::Targets(_))) {
+        if is_of_path || matches!(concern, Some(Concern::Targets(_))) {
             self.checks.diverged = None;
         }
-        let is_of_path = matches!(concern, None | Some(Concern::Path));
         if is_of_path {
             self.checks.waits.clear();
         }
         for (name, pending) in self.pending.iter_mut().chain(&mut self.checks.waits) {
-            pending.mark.is_accepted |= is_of_path
-                || concern.as_ref().is_some_and(|concern| concern.covers_target(name, pending.nth));
+            pending.mark.is_accepted |=
+                is_of_path || concern.is_some_and(|concern| concern.covers_target(name, pending.nth));
         }
-        let mut note =
-            Entry::note(Note::Accepted, "accepted".to_owned(), result, &definition(cx).build, now_ms(cx));
-        note.mark.concern = concern;
         self.change(cx, |mut turn| turn.append(note));
         self.retry(cx).await
     }

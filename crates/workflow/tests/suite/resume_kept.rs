@@ -1,11 +1,12 @@
 //! What a resume keeps must still fit what it repeats. These cases come from generated programs.
 
 use sim::SECOND;
-use workflow::{Failure, Resume, Workflow};
+use workflow::{Failure, Resume, Status, Workflow};
 
 use super::builds::on_build;
 use super::flows::*;
 use super::resumes::{act, assert_refused, effects};
+use super::versions::at_version;
 
 #[test]
 fn a_dropped_step_does_not_use_its_idempotency_key_for_another_input() {
@@ -267,5 +268,95 @@ fn a_rewind_asks_about_a_step_that_a_deploy_has_added_during_a_resume() {
             assert_eq!(site.resume("a", rewind.keep("pay#1")).await?.repeated, ["pack", "ship"]);
             Ok(())
         }
+    });
+}
+
+#[test]
+fn accepting_a_failed_undo_at_version_3_accepts_no_divergence() {
+    async fn paying(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let saga = wf.saga();
+        let body = async {
+            act(&wf, &ran, if ran.count("switch") == 0 { "card" } else { "wallet" }).await?;
+            saga.with_undo(act(&wf, &ran, "ship"), act(&wf, &ran, "recall")).await
+        };
+        saga.run(body).await.map(|()| String::new())
+    }
+    let ran = Ran::default();
+    at_version(3, declared(&ran, paying, defaults), move |site| {
+        let ran = ran.cleared();
+        async move {
+            ran.note("break ship");
+            ran.note("break recall");
+            site.begin("a", 0).await;
+            assert_paused(&site.after(9, "a").await, "an undo action has failed");
+            ran.note("switch");
+            assert!(site.accept("a").await);
+            assert_paused(&site.after(9, "a").await, "has not reached `card`");
+            assert_eq!(effects(&ran), "card ship recall");
+            Ok(())
+        }
+    });
+}
+
+#[test]
+fn a_parallel_branch_does_not_hide_that_a_swapped_step_has_failed() {
+    async fn order(wf: Workflow, ran: Ran, [first, second]: [&str; 2]) -> Outcome {
+        let paying = async {
+            if act(&wf, &ran, first).await.is_err() {
+                return act(&wf, &ran, "release").await;
+            }
+            act(&wf, &ran, second).await
+        };
+        let packing = async {
+            wf.sleep("rest", 3 * SECOND).await?;
+            act(&wf, &ran, "pack").await?;
+            wf.signal::<()>("packed").await
+        };
+        tokio::try_join!(paying, packing).map(|_| String::new())
+    }
+    // The hidden step has failed, or was refused.
+    for hidden in ["pay", "card"] {
+        let old = move |wf, Outside { ran, .. }, _| order(wf, ran, [hidden, "book"]);
+        let new = move |wf, Outside { ran, .. }, _| order(wf, ran, ["book", hidden]);
+        on_strict(old, defaults, move |site, ran| async move {
+            ran.note(&format!("break {hidden}"));
+            ran.note("break book");
+            site.begin("a", 0).await;
+            site.after(9, "a").await;
+            site.switch_to(declared(&ran, new, defaults)).await;
+            site.signal("a", "packed").await;
+            assert_paused(
+                &site.after(9, "a").await,
+                &format!("`book` has failed before the recorded `{hidden}`"),
+            );
+            site.switch_to(declared(&ran, old, defaults)).await;
+            assert_eq!(site.after(9, "a").await.status, Status::Completed);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn undone_work_beside_a_kept_failure_is_a_question() {
+    async fn joined(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let saga = wf.saga();
+        let booking = async {
+            saga.with_undo(wf.step("book", async |_| Ok(())), act(&wf, &ran, "release")).await?;
+            wf.sleep("rest", 9 * SECOND).await
+        };
+        let body = async {
+            if tokio::try_join!(booking, act(&wf, &ran, "card")).is_err() {
+                act(&wf, &ran, "invoice").await?;
+            }
+            act(&wf, &ran, "ship").await.map(|()| String::new())
+        };
+        saga.run(body).await
+    }
+    on_strict(joined, defaults, async |site, ran| {
+        ran.note("break card");
+        site.fail(&ran, "ship", 0).await;
+        assert_refused(site.resume("a", Resume::new()).await, "`book` would not run again");
+        assert_eq!(site.resume("a", Resume::new().keep("book#1")).await?.repeated, ["ship"]);
+        Ok(site.result("a").await.map(drop)?)
     });
 }

@@ -45,6 +45,7 @@ impl Question {
             ("miss it", Self::Deadline),
             ("may set a deadline", Self::Time),
             ("gone on from the timeout", Self::Timeout),
+            ("gone on from the failure", Self::Timeout),
             ("would have no effect", Self::Message),
             ("terminated, and has not recorded", Self::LostPause),
             ("before the target of the rewind", Self::Order),
