@@ -83,7 +83,7 @@ impl Answers {
             Question::Timeout => self.keep(keeps[0]),
             Question::Order if self.precedes_target(case, &shown[0], keeps[0]) => self.keep(keeps[0]),
             Question::Handled | Question::Order | Question::Signal | Question::Time => {
-                self.choose(|choices| choices.repeat(repeats[0]))
+                self.choose(|choices| choices.repeat(repeats[0]));
             }
             Question::Compensation => {
                 let list = own.split(" ran after").next().unwrap().rsplit(": ").next().unwrap();
