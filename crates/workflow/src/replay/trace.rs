@@ -1,6 +1,6 @@
 //! Follows the function through its sagas, races and failures. Sagas read that to pair their undo actions, and it ends as an [`Ending`].
 //!
-//! Each replay builds it anew, so nothing is stored while the run goes on.
+//! Each replay rebuilds it, so nothing is stored while the run goes on.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
