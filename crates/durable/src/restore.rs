@@ -13,7 +13,7 @@ use thiserror::Error;
 use crate::format::backup::{Contents, FORMAT, MAGIC, NEWEST_FORMAT, Record};
 use crate::format::rows::collections::garbage;
 use crate::format::rows::streams::{Consumer, Head};
-use crate::format::rows::{self, Expiring, reminders as items, turns};
+use crate::format::rows::{self, Expiring, Row, reminders as items, turns};
 use crate::format::wire::TURN_BYTES_MAX;
 
 /// Why a backup was not restored. No store was created in the data directory.
@@ -201,11 +201,13 @@ impl Rebuilt {
                 (key, row.clone(), value, Some(rows::expiry(life_ms, &row)))
             }
             Record::Element { key, suffix, value } => {
-                (key.clone(), rows::of_key(b'K', &key, &[&suffix]), value, None)
+                (key.clone(), rows::of_key(Row::Element, &key, &[&suffix]), value, None)
             }
             Record::Garbage { key, from, until } => {
-                let (row, value) =
-                    garbage(&rows::of_key(b'K', &key, &[&from]), rows::of_key(b'K', &key, &[&until]));
+                let (row, value) = garbage(
+                    &rows::of_key(Row::Element, &key, &[&from]),
+                    rows::of_key(Row::Element, &key, &[&until]),
+                );
                 (key, row, value.unwrap_or_default(), None)
             }
             Record::Stream { name, consumers } => {

@@ -19,7 +19,7 @@ use crate::format::rows::messages::{parse_numbered, received};
 use crate::format::rows::reminders::{Scheduled, parse_scheduled};
 use crate::format::rows::streams::{Head, StoredEvent, parse_event, parse_head};
 use crate::format::rows::turns::parse_state;
-use crate::format::rows::{self, Expiring, Page};
+use crate::format::rows::{self, Expiring, Page, Row};
 use crate::format::wire::{BackupStep, Message, Operation};
 
 /// A running backup, from [`Caller::backup`](crate::Caller::backup). Write all of its chunks to one file.
@@ -135,10 +135,7 @@ impl Backup {
                 "the store has version {format}, which a newer release wrote: back it up with that release"
             )));
         }
-        // The messages in outboxes follow those in inboxes, and all `H` rows are known by then. The last four are of format 2.
-        let tables = [&b"H"[..], b"I", b"M", b"S", b"O", b"GK", b"K", b"U", b"V"]
-            .map(|table| (Bytes::from_static(table), rows::end_of(table)));
-        let tables = &tables[..if format > FORMAT { tables.len() } else { 5 }];
+        let tables = tables(format);
         let ranges = tables
             .iter()
             .flat_map(|(from, until)| source.numbers().map(|shard| (shard, from.clone(), until.clone())));
@@ -226,12 +223,12 @@ impl Backup {
     fn record(&mut self, shard: ShardId, row: &Bytes, value: &[u8]) -> Result<Option<Record>, Error> {
         let time_ms = self.counters[&shard].time_ms;
         let life = |expires_ms: Option<u64>| expires_ms.map(|expires_ms| expires_ms.saturating_sub(time_ms));
-        let record = match row.first() {
-            Some(b'H') => {
+        let record = match Row::of(row).ok_or(Error::UnreadableReply)? {
+            Row::Received => {
                 self.received.insert((shard, row.clone()), decode(value)?);
                 return Ok(None);
             }
-            Some(b'I') => {
+            Row::NamedReceipt => {
                 let Expiring { expires_ms, value: receipt } = decode(value)?;
                 let named = rows::parse_keyed(row)
                     .and_then(|(key, name)| Some((key, str::from_utf8(name).ok()?.to_owned())));
@@ -242,21 +239,23 @@ impl Backup {
                     receipt,
                 })
             }
-            Some(b'M') => {
+            Row::Item => {
                 let scheduled = decode(value)?;
                 parse_scheduled(row).map(|(key, name)| match name {
                     Some(name) => Record::Reminder { key, name: name.to_owned(), reminder: scheduled },
                     None => Record::Message { key, message: scheduled },
                 })
             }
-            Some(b'S') => {
+            Row::State => {
                 let Expiring { expires_ms, value: state } = decode(value)?;
                 parse_state(row).map(|key| Record::State { key, life_ms: life(expires_ms), state })
             }
             // Both halves of a split keep all earlier events.
-            Some(b'V') if self.source.owner(&decode::<StoredEvent>(value)?.key) != shard => return Ok(None),
-            Some(b'G' | b'K' | b'U' | b'V') => self.later_record(shard, row, value)?,
-            _ => {
+            Row::Event if self.source.owner(&decode::<StoredEvent>(value)?.key) != shard => return Ok(None),
+            Row::Garbage | Row::Element | Row::StreamHead | Row::Event => {
+                self.later_record(shard, row, value)?
+            }
+            Row::Outgoing => {
                 let ((_, number), Message { to, message }) =
                     (parse_numbered(row).ok_or(Error::UnreadableReply)?, decode(value)?);
                 // The shard that it was queued for may have split since.
@@ -266,6 +265,8 @@ impl Backup {
                 }
                 Some(Record::Message { key: to, message: Scheduled::once(0, message) })
             }
+            // `tables` has not asked for it.
+            _ => None,
         };
         record.map(Some).ok_or(Error::UnreadableReply)
     }
@@ -290,7 +291,7 @@ impl Backup {
             event.consumed_by.dedup();
             return Ok(Some(Record::Event { stream: stream.to_owned(), event }));
         }
-        Ok(match row.strip_prefix(b"G") {
+        Ok(match row.strip_prefix(Row::Garbage.prefix()) {
             Some(from) => {
                 rows::parse_keyed(from).zip(rows::parse_keyed(value)).map(|((key, from), (_, until))| {
                     Record::Garbage { key, from: copy(from), until: copy(until) }
@@ -303,6 +304,37 @@ impl Backup {
             }),
         })
     }
+}
+
+/// The ranges of rows that a backup of this format has, in the order in which it reads them.
+#[expect(clippy::match_same_arms, reason = "each group has its own reason")]
+fn tables(format: u32) -> Vec<(Bytes, Bytes)> {
+    let mut prefixes = Vec::new();
+    for &row in Row::ALL {
+        let mut prefix = row.prefix().to_vec();
+        let stage = match row {
+            Row::Received | Row::NamedReceipt | Row::Item | Row::State => 0,
+            // The messages in outboxes follow those in inboxes, and all received numbers are known by then.
+            Row::Outgoing => 1,
+            Row::Garbage | Row::Element | Row::StreamHead | Row::Event if format <= FORMAT => continue,
+            Row::Garbage => {
+                prefix.extend(Row::Element.prefix());
+                2
+            }
+            Row::Element | Row::StreamHead | Row::Event => 2,
+            // The restored store derives them.
+            Row::Index | Row::IndexEntry | Row::EntriesOfKey | Row::Due | Row::Failing | Row::Expiry => {
+                continue;
+            }
+            // They are about the callers, processes and clocks of this store.
+            Row::SlotReceipt | Row::Mark | Row::Fallback | Row::LatestSet => continue,
+            // A backup begins when no key is prepared.
+            Row::Prepared | Row::Decision => continue,
+        };
+        prefixes.push((stage, Bytes::from(prefix)));
+    }
+    prefixes.sort();
+    prefixes.into_iter().map(|(_, prefix)| (prefix.clone(), rows::end_of(&prefix))).collect()
 }
 
 fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {

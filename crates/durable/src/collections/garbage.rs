@@ -9,7 +9,7 @@ use shards::rows::Span;
 use shards::{Broken, Unread};
 
 use crate::format::rows::collections::{GARBAGE, elements, garbage};
-use crate::format::rows::{self, Write};
+use crate::format::rows::{self, Row, Write};
 use crate::leader::{Cached, Leader, State};
 
 /// The write that has all collections of a key deleted. Those of its next life get higher ids.
@@ -42,7 +42,10 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
 async fn sweep(leader: &Leader, row: Bytes, until: Bytes) -> Result<(), Broken> {
     let mut span = Span::new(row.slice(GARBAGE.len()..), until.clone());
     let is_ours = |letter| span.from.starts_with(letter) && until.starts_with(letter);
-    leader.term.health.parsed((is_ours(b"K") || is_ours(b"E")).then_some(()))?;
+    leader
+        .term
+        .health
+        .parsed((is_ours(Row::Element.prefix()) || is_ours(Row::IndexEntry.prefix())).then_some(()))?;
     while !span.is_empty() {
         let reading = leader.state().gate.read(span.clone(), PAGE_ROWS.get());
         let page = reading.with_foreign_rows().page().await?;

@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::format::rows::collections::garbage;
 use crate::format::rows::indexes::{Registered, entries, entry, of_key, parse_registration, registration};
 use crate::format::rows::transactions::Values;
-use crate::format::rows::{Write, end_of};
+use crate::format::rows::{Row, Write, end_of};
 use crate::format::wire::Reply;
 use crate::leader::reads::Found;
 use crate::leader::{Cached, Leader, Release, State};
@@ -45,7 +45,7 @@ pub(crate) struct Planned {
 impl Indexes {
     pub(crate) fn load(term: &shards::Leadership, gate: &Gate<Release>) -> Result<Self, Broken> {
         let mut indexes = Self::default();
-        for (row, value) in crate::format::rows::all(gate, b"B")? {
+        for (row, value) in crate::format::rows::all(gate, Row::Index.prefix())? {
             let (kind, name) = term.health.parsed(parse_registration(&row))?;
             indexes
                 .registered

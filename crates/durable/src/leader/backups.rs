@@ -19,7 +19,7 @@ use shards::rows::{Page, Span};
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::format::rows::end_of;
+use crate::format::rows::{Row, end_of};
 use crate::format::wire::{BackupStep, Reply};
 use crate::leader::Leader;
 
@@ -82,7 +82,7 @@ async fn read_for_0_1_2(
     responder: Responder,
 ) -> Result<(), Broken> {
     // That reader would omit these rows. It copies values with field names, which only later releases can read.
-    for letter in [b"K", b"U"] {
+    for letter in [Row::Element.prefix(), Row::StreamHead.prefix()] {
         if leader.first(Bytes::from_static(letter), &end_of(letter)).await?.is_some() {
             let reason = "release 0.1.2 cannot back up collections and streams: upgrade the program that takes the backup";
             Reply::Failed(Error::invalid(reason)).send(responder);

@@ -13,7 +13,7 @@ use crate::collections::garbage;
 use crate::format::rows::collections::elements;
 use crate::format::rows::reminders::scheduled;
 use crate::format::rows::turns::parse_state;
-use crate::format::rows::{self, Expiring, Write};
+use crate::format::rows::{self, Expiring, Row, Write};
 use crate::reminders::failing;
 use crate::{indexes, schedule};
 
@@ -30,7 +30,7 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
         failing::review(&leader).await?;
         // Shard time is stored with each entry. Without one, a shard that often changes its leader would never age.
         if saved.elapsed() >= TIME_SAVED_EVERY.millis()
-            && leader.first(until.clone(), &rows::end_of(b"X")).await?.is_some()
+            && leader.first(until.clone(), &rows::end_of(Row::Expiry.prefix())).await?.is_some()
         {
             leader.state().gate.save_time();
             saved = Instant::now();

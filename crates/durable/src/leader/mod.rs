@@ -33,7 +33,7 @@ pub(crate) use self::rows::Cached;
 use crate::collections::garbage;
 use crate::collections::leader::Followers;
 use crate::effects::Publication;
-use crate::format::rows::Write;
+use crate::format::rows::{Row, Write};
 use crate::format::wire::{Operation, Reply};
 use crate::indexes::{self, Indexes};
 use crate::messages::calls::{self, WaitingCalls};
@@ -136,7 +136,7 @@ impl Leader {
     fn start(node: Arc<Node>, term: Leadership) -> Result<Arc<Self>, Broken> {
         let gate = term.gate()?;
         let takeover = Takeover::now(&term, &gate);
-        let decisions = crate::format::rows::all(&gate, b"Q")?;
+        let decisions = crate::format::rows::all(&gate, Row::Decision.prefix())?;
         let state = State {
             mailboxes: Mailboxes::new(scale(&term)),
             timers: Timers::new(&gate)?,

@@ -15,7 +15,7 @@ use crate::client::transaction::lock_order;
 use crate::format::encoding::ordered;
 use crate::format::rows::indexes::{Registered, parse_registration};
 use crate::format::rows::messages::outbox;
-use crate::format::rows::parse_keyed;
+use crate::format::rows::{Row, parse_keyed};
 use crate::format::wire::{BackupStep, Operation, Table};
 use crate::transactions::locks;
 
@@ -25,7 +25,7 @@ impl Splitting for Leaders {
             let id = postcard::from_bytes::<Registered>(&value).ok()?.id;
             Some((id, parse_registration(&row)?.0.to_owned()))
         };
-        let kinds = BTreeMap::from_iter(rows(b"B")?.into_iter().filter_map(kind_of_index));
+        let kinds = BTreeMap::from_iter(rows(Row::Index.prefix())?.into_iter().filter_map(kind_of_index));
         // A row without a key, such as an entry of a dropped index, is deleted by both halves.
         Ok(Arc::new(move |row| owner(row, &kinds).unwrap_or(Owner::Both)))
     }
@@ -62,29 +62,36 @@ impl Splitting for Leaders {
 
 /// `kinds` has the kind of each index, by its id.
 fn owner(row: &[u8], kinds: &BTreeMap<u64, String>) -> Option<Owner> {
-    let (letter, rest) = row.split_first()?;
+    owner_of(row, kinds, false)
+}
+
+/// `is_target`: another row points at this one, which therefore points no further.
+fn owner_of(row: &[u8], kinds: &BTreeMap<u64, String>, is_target: bool) -> Option<Owner> {
+    let rest = row.get(1..)?;
     let hash = |key| str::from_utf8(key).ok().map(KeyHash::of);
-    let pointing_at = |row: &[u8]| match row.first()? {
-        b'D' | b'F' | b'G' | b'T' | b'X' => None,
-        _ => owner(row, kinds)
-            .map(|owner| if let Owner::CountedKey(key) = owner { Owner::Key(key) } else { owner }),
+    let pointing_at = |target: &[u8]| {
+        let owner = if is_target { None } else { owner_of(target, kinds, true) }?;
+        Some(if let Owner::CountedKey(key) = owner { Owner::Key(key) } else { owner })
     };
-    match letter {
-        b'S' => hash(rest).map(Owner::CountedKey),
+    match Row::of(row)? {
+        Row::State => hash(rest).map(Owner::CountedKey),
         // Only a forced recovery divides a shard that has prepared turns.
-        b'J' | b'P' => hash(rest).map(Owner::Key),
-        b'I' | b'K' | b'M' | b'W' => Some(Owner::Key(KeyHash::of(parse_keyed(row)?.0.as_str()))),
-        b'D' | b'T' | b'X' => pointing_at(rest.get(size_of::<u64>()..)?),
-        b'F' | b'G' => pointing_at(rest),
-        b'E' => {
+        Row::EntriesOfKey | Row::Prepared => hash(rest).map(Owner::Key),
+        Row::NamedReceipt | Row::Element | Row::Item | Row::Mark => {
+            Some(Owner::Key(KeyHash::of(parse_keyed(row)?.0.as_str())))
+        }
+        Row::Due | Row::Fallback | Row::Expiry => pointing_at(rest.get(size_of::<u64>()..)?),
+        Row::Failing | Row::Garbage => pointing_at(rest),
+        Row::IndexEntry => {
             let (id, entry) = rest.split_first_chunk()?;
             let (kind, name) = (kinds.get(&u64::from_be_bytes(*id))?, ordered::rest(entry)?);
             Some(Owner::Key(KeyHash::of(&format!("{kind}/{}", str::from_utf8(name).ok()?))))
         }
         // A quiet shard has no outbox, and a home keeps its number.
-        b'O' | b'Q' => Some(Owner::Parent),
-        // Indexes, received numbers, the time of reminders, the receipts of slots, and streams.
-        _ => Some(Owner::Both),
+        Row::Outgoing | Row::Decision => Some(Owner::Parent),
+        Row::Index | Row::Received | Row::LatestSet | Row::SlotReceipt | Row::StreamHead | Row::Event => {
+            Some(Owner::Both)
+        }
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 use super::calls;
 use crate::error::Error;
 use crate::format::rows::messages::{outbox, parse_numbered};
-use crate::format::rows::{self, Page, Write};
+use crate::format::rows::{self, Page, Row, Write};
 use crate::format::wire::{FullInbox, Message, Operation, Withdraw};
 use crate::leader::{Leader, Release, State};
 use crate::reminders::failing::Failure;
@@ -177,7 +177,7 @@ pub(crate) fn resume(leader: &Arc<Leader>) -> Result<(), Broken> {
     let mut has_moved = false;
     let mut next = Some(outbox(0, 0));
     while let Some(from) = next {
-        let page = term.scan_committed(&from, &rows::end_of(b"O"), RESUME_ROWS)?;
+        let page = term.scan_committed(&from, &rows::end_of(Row::Outgoing.prefix()), RESUME_ROWS)?;
         next = page.next;
         let Some((row, _)) = page.rows.first() else { continue };
         let queue = term.health.parsed(parse_numbered(row))?.0;

@@ -8,8 +8,8 @@ use netkernel::Responder;
 use shards::Broken;
 use shards::rows::Span;
 
-use crate::format::rows::end_of;
 use crate::format::rows::reminders::{message, parse_scheduled};
+use crate::format::rows::{Row, end_of};
 use crate::format::wire::{Message, MessagePlace, Reply};
 use crate::leader::Leader;
 
@@ -29,7 +29,7 @@ pub(crate) async fn answer(
 }
 
 async fn is_in_outbox(leader: &Leader, prefix: &str) -> Result<bool, Broken> {
-    let mut span = Span::new(Bytes::from_static(b"O"), end_of(b"O"));
+    let mut span = Span::new(Bytes::from_static(Row::Outgoing.prefix()), end_of(Row::Outgoing.prefix()));
     while !span.is_empty() {
         let reading = leader.state().gate.read(span.clone(), PAGE_ROWS);
         let page = reading.page().await?;
@@ -45,8 +45,8 @@ async fn is_in_outbox(leader: &Leader, prefix: &str) -> Result<bool, Broken> {
 
 /// The rows are sorted by the length of their keys first, so it seeks the prefix once for each length.
 async fn is_in_an_inbox(leader: &Leader, prefix: &str) -> Result<bool, Broken> {
-    let mut from = Bytes::from_static(b"M");
-    while let Some((row, _)) = leader.first(from, &end_of(b"M")).await? {
+    let mut from = Bytes::from_static(Row::Item.prefix());
+    while let Some((row, _)) = leader.first(from, &end_of(Row::Item.prefix())).await? {
         let (key, reminder) = leader.term.health.parsed(parse_scheduled(&row))?;
         let same_length = &row[..=size_of::<u16>()];
         let wanted = Bytes::from([same_length, prefix.as_bytes()].concat());

@@ -16,8 +16,8 @@ use super::{Chosen, Past, PastError, PastKey, headers};
 use crate::error::Error;
 use crate::format::encoding::ordered;
 use crate::format::rows::collections::elements;
-use crate::format::rows::transactions::{Prepared, decision, parse_prepared, prepared};
-use crate::format::rows::{self, Expiring, turns};
+use crate::format::rows::transactions::{Prepared, decision, parse_prepared};
+use crate::format::rows::{self, Expiring, Row, turns};
 use crate::node::Node;
 
 pub(crate) async fn read(
@@ -39,7 +39,7 @@ pub(crate) async fn read(
     finish_prepared(&history, time, &mut past).await?;
     let mut keys = Vec::new();
     for (route, rows) in &past.shards {
-        for (row, value) in rows.iter().filter(|(row, _)| row.starts_with(b"S")) {
+        for (row, value) in rows.iter().filter(|(row, _)| row.starts_with(Row::State.prefix())) {
             let key = turns::parse_state(row).ok_or_else(malformed)?;
             if route.owns(KeyHash::of(key.as_str())) {
                 let state = decode::<Expiring<Tagged>>(value)?.value;
@@ -72,29 +72,63 @@ async fn history_until(archive: &Archive, time: SystemTime) -> Result<History, A
     }
 }
 
-/// Where the states, prepared turns and collections are, each with the hash of its key if it is for one key.
+/// How the key of a row contains the key of its server.
+enum Layout {
+    /// It is all that follows the letter.
+    Plain,
+    /// As [`rows::of_key`] writes it.
+    WithLength,
+}
+
+/// `None` for the rows that are no part of a key's past.
+#[expect(clippy::match_same_arms, reason = "each group has its own reason")]
+fn layout(row: Row) -> Option<Layout> {
+    match row {
+        Row::State | Row::Prepared => Some(Layout::Plain),
+        Row::Element => Some(Layout::WithLength),
+        // Those of the prepared turns are read afterwards.
+        Row::Decision => None,
+        // They follow from the state.
+        Row::Index | Row::IndexEntry | Row::EntriesOfKey | Row::Garbage | Row::Expiry => None,
+        // A key that is put back keeps its present items, receipts, messages and events.
+        Row::Item | Row::Due | Row::Failing | Row::Fallback | Row::LatestSet | Row::Mark => None,
+        Row::NamedReceipt
+        | Row::SlotReceipt
+        | Row::Outgoing
+        | Row::Received
+        | Row::StreamHead
+        | Row::Event => None,
+    }
+}
+
+/// Where the rows of the chosen keys are, each with the hash of its key if it is for one key.
 fn spans(kind: &str, chosen: Chosen<'_>) -> Result<Vec<(Option<KeyHash>, Span)>, Error> {
     let under = |prefix: Bytes| Span::new(prefix.clone(), rows::end_of(&prefix));
     let mut spans = Vec::new();
-    match chosen {
-        Chosen::Keys(names) => {
-            for name in names {
-                let key = Key::new(kind, name)?;
-                let own = [
-                    only(turns::state(key.as_str())),
-                    only(prepared(&key)),
-                    under(rows::of_key(b'K', &key, &[])),
-                ];
-                spans.extend(own.map(|span| (Some(KeyHash::of(key.as_str())), span)));
+    for &row in Row::ALL {
+        let Some(layout) = layout(row) else { continue };
+        match chosen {
+            Chosen::Keys(names) => {
+                for name in names {
+                    let key = Key::new(kind, name)?;
+                    let span = match layout {
+                        Layout::Plain => only(ordered::joined(row.prefix(), key.as_str().as_bytes())),
+                        Layout::WithLength => under(rows::of_key(row, &key, &[])),
+                    };
+                    spans.push((Some(KeyHash::of(key.as_str())), span));
+                }
             }
-        }
-        Chosen::Prefix(prefix) => {
-            Key::new(kind, "any")?;
-            let prefix = format!("{kind}/{prefix}");
-            // The length of a key comes first in the rows of its collections.
-            let of_elements = (0..=KEY_BYTES_MAX).map(|length| [&b"K"[..], &length.to_be_bytes()].concat());
-            for first in of_elements.chain([b"S".to_vec(), b"P".to_vec()]) {
-                spans.push((None, under(ordered::joined(&first, prefix.as_bytes()))));
+            Chosen::Prefix(prefix) => {
+                Key::new(kind, "any")?;
+                let prefix = format!("{kind}/{prefix}");
+                let after =
+                    |length: &[u8]| (None, under([row.prefix(), length, prefix.as_bytes()].concat().into()));
+                match layout {
+                    Layout::Plain => spans.push(after(&[])),
+                    Layout::WithLength => {
+                        spans.extend((0..=KEY_BYTES_MAX).map(|length| after(&length.to_be_bytes())))
+                    }
+                }
             }
         }
     }

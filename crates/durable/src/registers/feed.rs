@@ -9,7 +9,7 @@ use netkernel::{Responder, host};
 
 use crate::error::Error;
 use crate::format::registers::KIND_PREFIX;
-use crate::format::rows::{Write, turns};
+use crate::format::rows::{Row, Write, turns};
 use crate::format::wire::{Changes, Cursor, Reply, TURN_BYTES_MAX};
 use crate::leader::Leader;
 
@@ -64,7 +64,7 @@ impl Feed {
 
 /// Whether a write changes a register.
 pub(crate) fn is_watchable(row: &Bytes) -> bool {
-    row.strip_prefix(b"S").is_some_and(|key| key.starts_with(KIND_PREFIX.as_bytes()))
+    row.strip_prefix(Row::State.prefix()).is_some_and(|key| key.starts_with(KIND_PREFIX.as_bytes()))
 }
 
 fn weight((row, value): &Write) -> usize {

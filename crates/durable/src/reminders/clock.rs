@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::timers::CLOCK_CHECK;
 use crate::format::rows::reminders::{Fallback, LATEST_SET, Scheduled, due, fallback, parse_scheduled};
-use crate::format::rows::{self, Write};
+use crate::format::rows::{self, Row, Write};
 use crate::leader::mailbox::{Advance, Room};
 use crate::leader::{Cached, Leader, Release, State};
 
@@ -80,7 +80,8 @@ fn is_ahead(set_ms: u64, now: Time) -> bool {
 async fn search(leader: &Leader, now: Time) -> Result<(), Broken> {
     let Some(from) = leader.state().timers.corrections.next_search(now) else { return Ok(()) };
     let health = &leader.term.health;
-    let page = leader.read(|cached| cached.scan(&from, &rows::end_of(b"D"), PAGE_ROWS.get())).await?;
+    let page =
+        leader.read(|cached| cached.scan(&from, &rows::end_of(Row::Due.prefix()), PAGE_ROWS.get())).await?;
     for (index, value) in page.rows {
         if value.is_empty() {
             continue;
@@ -141,7 +142,7 @@ async fn fire(leader: &Arc<Leader>) -> Result<(), Broken> {
     if time_ms < leader.state().timers.corrections.next_ms {
         return Ok(());
     }
-    let end = rows::end_of(b"T");
+    let end = rows::end_of(Row::Fallback.prefix());
     let first = leader.first(fallback(0, &[]), &end).await?.map_or_else(|| end.clone(), |(index, _)| index);
     let page =
         leader.read(|cached| cached.scan(&first, &fallback(time_ms + 1, &[]), PAGE_ROWS.get())).await?;

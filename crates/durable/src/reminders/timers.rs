@@ -11,8 +11,8 @@ use shards::{Broken, Gate};
 use tokio::sync::Notify;
 
 use super::clock::{self, Corrections};
-use crate::format::rows;
 use crate::format::rows::reminders::{due, parse_scheduled};
+use crate::format::rows::{self, Row};
 use crate::leader::mailbox::Room;
 use crate::leader::{Cached, Leader, Release, State};
 
@@ -90,8 +90,11 @@ async fn wake_due(leader: &Arc<Leader>) -> Result<Option<Duration>, Broken> {
         let now_ms = leader.term.clock.now().earliest_ms;
         let future = due(now_ms.saturating_add(1), &[]);
         let page = cached.scan(&state.timers.from, &future, PAGE_ROWS.get())?;
-        let next =
-            if page.next.is_none() { cached.first(future.clone(), &rows::end_of(b"D"))? } else { None };
+        let next = if page.next.is_none() {
+            cached.first(future.clone(), &rows::end_of(Row::Due.prefix()))?
+        } else {
+            None
+        };
         Ok((now_ms, future, page, next))
     };
     let (mut state, (now_ms, future, page, next)) = leader.lock_with(read).await?;

@@ -17,7 +17,7 @@ use crate::client::events::Event;
 use crate::error::Error;
 use crate::format::rows::streams::{Consumer, Head, Place, StoredEvent, event, parse_event, parse_head};
 use crate::format::rows::transactions::Emitted;
-use crate::format::rows::{self, Write};
+use crate::format::rows::{self, Row, Write};
 use crate::format::wire::{Entries, Position, Reply};
 use crate::leader::reads::{self, Found, Ready};
 use crate::leader::{Cached, Leader, Release, State};
@@ -60,7 +60,7 @@ impl Live {
 impl Streams {
     pub(crate) fn load(term: &Leadership, gate: &Gate<Release>) -> Result<Self, Broken> {
         let mut streams = Self::default();
-        for (row, value) in rows::all(gate, b"U")? {
+        for (row, value) in rows::all(gate, Row::StreamHead.prefix())? {
             streams.set(term.health.parsed(parse_head(&row))?.to_owned(), term.health.decode(&value)?);
         }
         Ok(streams)

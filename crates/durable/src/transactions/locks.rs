@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::client::Target;
 use crate::error::Error;
 use crate::format::rows::transactions::{Prepared, TurnRecord, parse_prepared, prepared};
-use crate::format::rows::{self, Write};
+use crate::format::rows::{self, Row, Write};
 use crate::format::wire::{Attempt, Fate, Operation, Reply, Table};
 use crate::indexes::Entries;
 use crate::leader::{Cached, Leader, Release, State};
@@ -53,7 +53,7 @@ enum Stage {
 impl Locks {
     pub(crate) fn load(term: &Leadership, gate: &Gate<Release>) -> Result<Self, Broken> {
         let mut locks = Self::default();
-        for (row, value) in rows::all(gate, b"P")? {
+        for (row, value) in rows::all(gate, Row::Prepared.prefix())? {
             host::reached("a new leader locks a prepared key");
             let (key, turn) = (term.health.parsed(parse_prepared(&row))?, term.health.decode(&value)?);
             locks.insert(key, turn, (Stage::Prepared, value.len()), None);

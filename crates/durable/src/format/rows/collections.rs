@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use shards::rows::Span;
 
 use crate::format::encoding::{self, Tree, ordered};
-use crate::format::rows::{Write, of_key};
+use crate::format::rows::{Row, Write, of_key};
 
 /// What a state holds of a collection. The id is 0 until it has a row, and is never used again for its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +81,7 @@ impl Header {
 
 /// The prefix of a collection's rows. Those of a key ascend by their ids.
 pub(crate) fn elements(key: &Key, id: u64) -> Bytes {
-    of_key(b'K', key, &[&id.to_be_bytes()])
+    of_key(Row::Element, key, &[&id.to_be_bytes()])
 }
 
 /// The write that has `from..until` deleted. No row may be written there again.
@@ -89,7 +89,7 @@ pub(crate) fn garbage(from: &[u8], until: Bytes) -> Write {
     (ordered::joined(GARBAGE, from), Some(until))
 }
 
-pub(crate) const GARBAGE: &[u8] = b"G";
+pub(crate) const GARBAGE: &[u8] = Row::Garbage.prefix();
 
 /// Under which number `wire.lock` keeps the shape of these.
 #[expect(dead_code, reason = "read by `cargo xtask wire` from the sources")]

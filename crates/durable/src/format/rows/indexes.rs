@@ -10,6 +10,8 @@ use bytes::Bytes;
 use keyed::Key;
 use serde::{Deserialize, Serialize};
 
+use crate::format::rows::Row;
+
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Registered {
     /// An index that is built again gets a new one.
@@ -21,24 +23,24 @@ pub(crate) struct Registered {
 }
 
 pub(crate) fn registration(kind: &str, name: &str) -> Bytes {
-    format!("B{kind}/{name}").into()
+    [Row::Index.prefix(), kind.as_bytes(), b"/", name.as_bytes()].concat().into()
 }
 
 pub(crate) fn parse_registration(row: &[u8]) -> Option<(&str, &str)> {
-    str::from_utf8(row.strip_prefix(b"B")?).ok()?.split_once('/')
+    str::from_utf8(row.strip_prefix(Row::Index.prefix())?).ok()?.split_once('/')
 }
 
 /// The prefix of an index's entries.
 pub(crate) fn entries(id: u64) -> Bytes {
-    [&b"E"[..], &id.to_be_bytes()].concat().into()
+    [Row::IndexEntry.prefix(), &id.to_be_bytes()].concat().into()
 }
 
 pub(crate) fn entry(id: u64, value: &[u8], key: &Key) -> Bytes {
-    [b"E", &id.to_be_bytes()[..], value, key.name().as_bytes()].concat().into()
+    [Row::IndexEntry.prefix(), &id.to_be_bytes()[..], value, key.name().as_bytes()].concat().into()
 }
 
 pub(crate) fn of_key(key: &Key) -> Bytes {
-    [b"J", key.as_str().as_bytes()].concat().into()
+    [Row::EntriesOfKey.prefix(), key.as_str().as_bytes()].concat().into()
 }
 
 /// Under which number `wire.lock` keeps the shape of these.

@@ -8,12 +8,14 @@
 use bytes::Bytes;
 use shards::ShardId;
 
+use crate::format::rows::Row;
+
 pub(crate) fn outbox(target: ShardId, number: u64) -> Bytes {
-    [&b"O"[..], &target.to_be_bytes(), &number.to_be_bytes()].concat().into()
+    [Row::Outgoing.prefix(), &target.to_be_bytes(), &number.to_be_bytes()].concat().into()
 }
 
 pub(crate) fn received(source: ShardId, generation: u64) -> Bytes {
-    [&b"H"[..], &source.to_be_bytes(), &generation.to_be_bytes()].concat().into()
+    [Row::Received.prefix(), &source.to_be_bytes(), &generation.to_be_bytes()].concat().into()
 }
 
 /// The shard and the number of an `H` or `O` row.

@@ -1,6 +1,6 @@
 //! The rows of durable servers. Only a leader knows what they mean, so a follower needs neither the user's code nor these modules.
 //!
-//! The first letter of a row's key names its owner, whose module here has the details:
+//! The first letter of a row's key says which [`Row`] it is. The module of its owner has the details:
 //!
 //! | letters | owner |
 //! |---|---|
@@ -30,6 +30,61 @@ use serde::{Deserialize, Serialize};
 pub(crate) use shards::rows::{Page, Write, after, end_of};
 use shards::{Broken, Gate, Release};
 
+/// Declares the enum with its list, so that the list cannot lack a variant.
+macro_rules! rows {
+    ($($name:ident = $letter:literal,)*) => {
+        /// The kinds of rows. Splits, backups and reads of the past match it without a wildcard, so each must handle a new kind.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[repr(u8)]
+        pub(crate) enum Row {
+            $($name = $letter,)*
+        }
+
+        impl Row {
+            pub(crate) const ALL: &[Self] = &[$(Self::$name,)*];
+
+            /// The kind of the row with this key. `None` for a row of the shard itself.
+            pub(crate) fn of(row: &[u8]) -> Option<Self> {
+                match row.first()? {
+                    $($letter => Some(Self::$name),)*
+                    _ => None,
+                }
+            }
+
+            /// The letter with which the keys of these rows begin.
+            pub(crate) const fn prefix(self) -> &'static [u8] {
+                match self {
+                    $(Self::$name => &[$letter],)*
+                }
+            }
+        }
+    };
+}
+
+rows! {
+    Index = b'B',
+    Due = b'D',
+    IndexEntry = b'E',
+    Failing = b'F',
+    Garbage = b'G',
+    Received = b'H',
+    NamedReceipt = b'I',
+    EntriesOfKey = b'J',
+    Element = b'K',
+    Item = b'M',
+    LatestSet = b'N',
+    Outgoing = b'O',
+    Prepared = b'P',
+    Decision = b'Q',
+    SlotReceipt = b'R',
+    State = b'S',
+    Fallback = b'T',
+    StreamHead = b'U',
+    Event = b'V',
+    Mark = b'W',
+    Expiry = b'X',
+}
+
 /// A value that is deleted at a shard time; a state, its kind's `delete_after` later. Any such row can also be read as an `Expiring<()>`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Expiring<T> {
@@ -38,12 +93,12 @@ pub(crate) struct Expiring<T> {
 }
 
 pub(crate) fn expiry(expires_ms: u64, row: &[u8]) -> Bytes {
-    index(b'X', expires_ms, row)
+    index(Row::Expiry, expires_ms, row)
 }
 
 /// A row of an index by time.
-pub(crate) fn index(letter: u8, time_ms: u64, row: &[u8]) -> Bytes {
-    [&[letter][..], &time_ms.to_be_bytes(), row].concat().into()
+pub(crate) fn index(kind: Row, time_ms: u64, row: &[u8]) -> Bytes {
+    [kind.prefix(), &time_ms.to_be_bytes(), row].concat().into()
 }
 
 /// The time of a row of an [`index`], and the row that it points to.
@@ -53,10 +108,10 @@ pub(crate) fn parse_index(row: &Bytes) -> Option<(u64, Bytes)> {
 }
 
 /// A row that belongs to a key.
-pub(crate) fn of_key(letter: u8, key: &Key, rest: &[&[u8]]) -> Bytes {
+pub(crate) fn of_key(kind: Row, key: &Key, rest: &[&[u8]]) -> Bytes {
     let key = key.as_str().as_bytes();
     let length = u16::try_from(key.len()).expect("a key has at most 320 bytes");
-    [&[&[letter][..], &length.to_be_bytes(), key], rest].concat().concat().into()
+    [&[kind.prefix(), &length.to_be_bytes(), key], rest].concat().concat().into()
 }
 
 /// The key of a row from [`of_key`], and what follows it.
@@ -99,6 +154,11 @@ mod tests {
         assert_eq!(named_receipt(&key, "i"), &b"I\0\x03a/bi"[..]);
         assert_eq!(due(258, b"M"), &b"D\0\0\0\0\0\0\x01\x02M"[..]);
         assert_eq!(outbox(1, 2), &b"O\0\x01\0\0\0\0\0\0\0\x02"[..]);
+    }
+
+    #[test]
+    fn no_kind_of_row_has_a_letter_of_the_shard() {
+        assert_eq!([b"A", b"C", b"Y"].map(|row| Row::of(row)), [None; 3]);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 use shards::encode;
 
-use crate::format::rows::{Write, index, of_key, parse_keyed};
+use crate::format::rows::{Row, Write, index, of_key, parse_keyed};
 use crate::schedule::Schedule;
 
 /// A reminder, or a message that waits for its turn.
@@ -82,7 +82,7 @@ pub(crate) struct Fallback {
     pub(crate) cron: Option<(u64, u64)>,
 }
 
-pub(crate) const LATEST_SET: Bytes = Bytes::from_static(b"N");
+pub(crate) const LATEST_SET: Bytes = Bytes::from_static(Row::LatestSet.prefix());
 /// The due time of an item that is set aside: the last second of the year 9999.
 pub(crate) const NEVER_MS: u64 = 253_402_300_799_000;
 /// The due time of a reminder that waits for the loss of its server.
@@ -93,16 +93,16 @@ pub(crate) const SET_ASIDE: &str = "\0set aside ";
 
 /// The prefix of a key's reminders and messages.
 pub(crate) fn scheduled(key: &Key) -> Bytes {
-    of_key(b'M', key, &[])
+    of_key(Row::Item, key, &[])
 }
 
 /// With an empty name, the prefix of a key's reminders.
 pub(crate) fn reminder(key: &Key, name: &str) -> Bytes {
-    of_key(b'M', key, &[&[0], name.as_bytes()])
+    of_key(Row::Item, key, &[&[0], name.as_bytes()])
 }
 
 pub(crate) fn message(key: &Key, number: u64) -> Bytes {
-    of_key(b'M', key, &[&[1], &number.to_be_bytes()])
+    of_key(Row::Item, key, &[&[1], &number.to_be_bytes()])
 }
 
 /// The key of an `M` row, and the name if it is a reminder.
@@ -114,24 +114,24 @@ pub(crate) fn parse_scheduled(row: &[u8]) -> Option<(Key, Option<&str>)> {
 }
 
 pub(crate) fn due(due_ms: u64, row: &[u8]) -> Bytes {
-    index(b'D', due_ms, row)
+    index(Row::Due, due_ms, row)
 }
 
 pub(crate) fn mark(key: &Key) -> Bytes {
-    of_key(b'W', key, &[])
+    of_key(Row::Mark, key, &[])
 }
 
 pub(crate) fn fallback(time_ms: u64, row: &[u8]) -> Bytes {
-    index(b'T', time_ms, row)
+    index(Row::Fallback, time_ms, row)
 }
 
 pub(crate) fn failing(row: &[u8]) -> Bytes {
-    [b"F", row].concat().into()
+    [Row::Failing.prefix(), row].concat().into()
 }
 
 /// The row that an `F` row points to.
 pub(crate) fn parse_failing(row: &Bytes) -> Option<Bytes> {
-    Some(row.slice_ref(row.strip_prefix(b"F")?))
+    Some(row.slice_ref(row.strip_prefix(Row::Failing.prefix())?))
 }
 
 /// Adds the writes that create, replace or delete an item, and its place in the index.

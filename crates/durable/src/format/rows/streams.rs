@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use shards::encode;
 
 use crate::catalog::{ConsumerInfo, StreamInfo};
-use crate::format::rows::Write;
+use crate::format::rows::{Row, Write};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Head {
@@ -62,7 +62,7 @@ impl Head {
     }
 
     pub(crate) fn write(&self, stream: &str) -> Write {
-        (format!("U{stream}").into(), Some(encode(self)))
+        ([Row::StreamHead.prefix(), stream.as_bytes()].concat().into(), Some(encode(self)))
     }
 
     /// The oldest event that a consumer still needs.
@@ -96,16 +96,16 @@ impl Head {
 }
 
 pub(crate) fn parse_head(row: &[u8]) -> Option<&str> {
-    str::from_utf8(row.strip_prefix(b"U")?).ok()
+    str::from_utf8(row.strip_prefix(Row::StreamHead.prefix())?).ok()
 }
 
 pub(crate) fn event(stream: &str, number: u64) -> Bytes {
-    [b"V", stream.as_bytes(), b"/", &number.to_be_bytes()].concat().into()
+    [Row::Event.prefix(), stream.as_bytes(), b"/", &number.to_be_bytes()].concat().into()
 }
 
 /// The stream and the number of a `V` row.
 pub(crate) fn parse_event(row: &[u8]) -> Option<(&str, u64)> {
-    let (stream, number) = row.strip_prefix(b"V")?.split_last_chunk()?;
+    let (stream, number) = row.strip_prefix(Row::Event.prefix())?.split_last_chunk()?;
     Some((str::from_utf8(stream.strip_suffix(b"/")?).ok()?, u64::from_be_bytes(*number)))
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use keyed::Key;
 use serde::{Deserialize, Serialize};
 
-use super::Write;
+use crate::format::rows::{Row, Write};
 use crate::format::wire::{Attempt, Message};
 
 #[derive(Serialize, Deserialize)]
@@ -73,19 +73,19 @@ pub(crate) struct Emitted {
 pub(crate) type Values = Vec<(String, BTreeSet<Bytes>)>;
 
 pub(crate) fn prepared(key: &Key) -> Bytes {
-    [b"P", key.as_str().as_bytes()].concat().into()
+    [Row::Prepared.prefix(), key.as_str().as_bytes()].concat().into()
 }
 
 pub(crate) fn parse_prepared(row: &[u8]) -> Option<Key> {
-    str::from_utf8(row.strip_prefix(b"P")?).ok()?.parse().ok()
+    str::from_utf8(row.strip_prefix(Row::Prepared.prefix())?).ok()?.parse().ok()
 }
 
 pub(crate) fn decision(attempt: u64) -> Bytes {
-    [&b"Q"[..], &attempt.to_be_bytes()].concat().into()
+    [Row::Decision.prefix(), &attempt.to_be_bytes()].concat().into()
 }
 
 pub(crate) fn parse_decision(row: &[u8]) -> Option<u64> {
-    Some(u64::from_be_bytes(row.strip_prefix(b"Q")?.try_into().ok()?))
+    Some(u64::from_be_bytes(row.strip_prefix(Row::Decision.prefix())?.try_into().ok()?))
 }
 
 /// Under which number `wire.lock` keeps the shape of these.

@@ -11,7 +11,7 @@ use keyed::Key;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::format::rows::of_key;
+use crate::format::rows::{Row, of_key};
 
 /// The proof that a call has taken effect.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -39,20 +39,20 @@ pub(crate) struct SlotCall {
 }
 
 pub(crate) fn state(key: &str) -> Bytes {
-    [b"S", key.as_bytes()].concat().into()
+    [Row::State.prefix(), key.as_bytes()].concat().into()
 }
 
 /// The key of an `S` row.
 pub(crate) fn parse_state(row: &[u8]) -> Option<Key> {
-    str::from_utf8(row.strip_prefix(b"S")?).ok()?.parse().ok()
+    str::from_utf8(row.strip_prefix(Row::State.prefix())?).ok()?.parse().ok()
 }
 
 pub(crate) fn slot_receipt(slot: (u64, u64)) -> Bytes {
-    [&b"R"[..], &slot.0.to_be_bytes(), &slot.1.to_be_bytes()].concat().into()
+    [Row::SlotReceipt.prefix(), &slot.0.to_be_bytes(), &slot.1.to_be_bytes()].concat().into()
 }
 
 pub(crate) fn named_receipt(key: &Key, name: &str) -> Bytes {
-    of_key(b'I', key, &[name.as_bytes()])
+    of_key(Row::NamedReceipt, key, &[name.as_bytes()])
 }
 
 /// The row with the meaning of a receipt's JSON message. It has the form of another receipt, so every release backs it up and
