@@ -27,6 +27,8 @@ const BY_PRICE: Index<Product, ByNumber<Decimal>> =
     PRODUCTS.index("price", |product| vec![ByNumber(product.price)]);
 const PURGE: Flow<Purge, bool> = Flow::named("purge");
 const CONFIRM: Signal<Purge> = Signal::named("confirm");
+const QUOTE: Flow<Product, Decimal> = Flow::named("quote");
+const OFFER: Signal<Product> = Signal::named("offer");
 const PATIENCE: Duration = Duration::from_secs(100);
 
 #[derive(Serialize, Deserialize, Wire)]
@@ -114,6 +116,11 @@ impl Product {
     }
 }
 
+async fn quote(wf: Workflow, product: Product) -> Result<Decimal, Failure> {
+    let offer = wf.receive(OFFER).await?;
+    Ok(product.price + offer.price)
+}
+
 async fn start(place: &Place, count: usize) -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
     for id in &["a", "b", "c"][..count] {
@@ -126,6 +133,7 @@ async fn start(place: &Place, count: usize) -> Vec<Node> {
             app.workflow(RELAY, relay).signal(RELAY, AGAIN).workflow(CHILD, async |_, sample| Ok(sample));
         let app = app.server(PRODUCTS).index(BY_ID).index(BY_PRICE);
         let app = app.workflow(PURGE, async |_, purge| Ok(purge.dry_run)).signal(PURGE, CONFIRM);
+        let app = app.workflow(QUOTE, quote).signal(QUOTE, OFFER);
         nodes.push(app.start(builder).await.unwrap());
     }
     nodes[0].store().ready(PATIENCE).await.unwrap();
@@ -244,6 +252,32 @@ async fn through_commands(place: &Place, node: &Node, key: &str, sample: &Sample
     }
     let result: Vec<Sample> = printed(&run(&["workflow", "result", "relay", &other]).await, &["result"]);
     assert_eq!(result, vec![sample.clone(); 5], "in workflow result");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_rejects_input_that_its_type_would_change() {
+    let place = Place::new();
+    let node = &start(&place, 1).await[0];
+    let run = async |words: &[&str]| command(&place, node, words).await;
+    node.table::<Product>("prices").copies(1).open().await.unwrap();
+    let product = |price: &str| format!(r#"{{"id": "{ID}", "price": {price}}}"#);
+    for words in [
+        &["workflow", "start", "quote", "tea"][..],
+        &["workflow", "signal", "quote", "tea", "offer"],
+        &["call", "products", "set", "--key", "tea"],
+        &["table", "prices", "set", "tea"],
+    ] {
+        for price in ["1.234567890123456789", "1e-30", r#""1.00000000000000000000000000000001""#] {
+            let failure = run(&[words, &[product(price).as_str()]].concat()).await.failure();
+            assert!(failure.contains("would be rounded"), "{words:?} {price}: {failure}");
+        }
+        let quoted = run(&[words, &[product(r#""1.234567890123456789""#).as_str()]].concat()).await;
+        assert!(quoted.success, "{quoted:?}");
+    }
+    let sum: String = printed(&run(&["workflow", "result", "quote", "tea"]).await, &["result"]);
+    assert_eq!(sum, "2.469135780246913578");
+    let failure = run(&["durable", "index", "products", "price", "--from", "1,50"]).await.failure();
+    assert!(failure.contains("expected a number"), "{failure}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
+use crate::cbor::exact_json::normalized;
+
 /// It does not go through `serde_json::Value`, which would round two large numbers to the same float.
 pub(crate) fn canonical(text: &str) -> Option<String> {
     spelled(serde_json::from_str(text).ok()?, DEPTH_MAX)
@@ -25,24 +27,9 @@ fn spelled(value: &RawValue, depth: usize) -> Option<String> {
             Some(format!("[{}]", items?.join(",")))
         }
         b'"' => serde_json::to_string(&serde_json::from_str::<String>(text).ok()?).ok(),
-        b'-' | b'0'..=b'9' => number(text),
+        b'-' | b'0'..=b'9' => normalized(text),
         _ => Some(text.to_owned()),
     }
-}
-
-/// The significant digits, and a power of ten.
-fn number(text: &str) -> Option<String> {
-    let (sign, text) = text.strip_prefix('-').map_or(("", text), |magnitude| ("-", magnitude));
-    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let digits = format!("{whole}{fraction}");
-    let kept = digits.trim_end_matches('0');
-    if kept.is_empty() {
-        return Some("0".to_owned());
-    }
-    let shift = i64::try_from(whole.len()).ok()? - i64::try_from(kept.len()).ok()?;
-    let exponent = exponent.parse::<i64>().ok()?.checked_add(shift)?;
-    Some(format!("{sign}{}e{exponent}", kept.trim_start_matches('0')))
 }
 
 /// Each level reads its text again, so this bounds the time as well as the stack.

@@ -11,7 +11,7 @@ use control::{
     ListDurableKeys, LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream, RemoveConsumer,
     RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
 };
-use durable::{Catalog, Error, Event, Follower, Query, Value};
+use durable::{Catalog, Error, Event, Follower, JsonBounds, Query, ToolQuery, Value};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
@@ -51,13 +51,13 @@ impl DurableLayer {
         if self.collection(&kind, &key, &field).await?.is_none() {
             return Err(invalid(format_args!("`{kind}/{key}` has no stored state")));
         }
-        page::<Value>(|| self.service.caller().kind::<()>(&kind).rows(&key, &field), selection).await
+        page::<Value>(self.service.caller().kind::<()>(&kind).rows(&key, &field), selection).await
     }
 
     async fn query_index(self: Arc<Self>, command: QueryIndex) -> Result<RowPage, Failure> {
         let QueryIndex { kind, index, selection } = command;
         names::check_index(&self.catalog().await?, &kind, &index)?;
-        page::<String>(|| self.service.caller().kind::<()>(&kind).index(&index), selection).await
+        page::<String>(self.service.caller().kind::<()>(&kind).index(&index), selection).await
     }
 
     async fn follow_log(self: Arc<Self>, command: FollowLog) -> Result<LogPage, Failure> {
@@ -164,30 +164,19 @@ impl Room {
     }
 }
 
-async fn page<V>(all: impl Fn() -> Query<Value, V>, selection: Selection) -> Result<RowPage, Failure>
+async fn page<V>(mut query: Query<Value, V>, selection: Selection) -> Result<RowPage, Failure>
 where
     V: DeserializeOwned + Display,
 {
     let Selection { prefix, from, to, is_reversed, after, limit } = selection;
-    let mut samples = Vec::new();
-    if prefix.is_some() || from.is_some() || to.is_some() {
-        for mut query in [all(), all().rev()] {
-            samples.extend(query.take(1).await.map_err(failure)?.into_iter().map(|(key, _)| key));
-        }
-    }
-    let bound = |key: Option<String>| {
-        key.map_or(Ok(Bound::Unbounded), |key| parsed(&key, &samples).map(Bound::Included))
-    };
-    let mut query = all().range((bound(from)?, bound(to)?));
-    if let Some(prefix) = prefix {
-        query = query.prefix(&parsed(&prefix, &samples)?);
-    }
+    let [from, to] = [from, to].map(|key| key.map_or(Bound::Unbounded, Bound::Included));
     if is_reversed {
         query = query.rev();
     }
     if let Some(after) = after {
         query = query.after(&after);
     }
+    let mut query = ToolQuery::new(query, JsonBounds { prefix, from, to, is_literal: false });
     let (mut page, mut room) = (RowPage::default(), Room::new(limit));
     while room.is_left() {
         let Some((key, value)) = query.next().await.map_err(failure)? else { return Ok(page) };
@@ -197,18 +186,6 @@ where
     // An error belongs to the next page.
     page.next = if matches!(query.next().await, Ok(None)) { None } else { cursor };
     Ok(page)
-}
-
-/// `samples` are the first and the last stored key. The key gets their kinds of element, unless they disagree.
-fn parsed(key: &str, samples: &[Value]) -> Result<Value, Failure> {
-    let plain = Value::parse_exact(key)
-        .map_err(|error| invalid(format_args!("cannot use {key} as a key: {error}")))?;
-    // A `None` sorts first, and has no kind.
-    let nulls = |sample: &Value| sample.to_string().matches("null").count();
-    let fewest = samples.iter().map(nulls).min();
-    let typed = samples.iter().filter(|sample| Some(nulls(sample)) == fewest);
-    let typed: Vec<_> = typed.filter_map(|sample| Value::parse_key(key, Some(sample)).ok()).collect();
-    Ok(typed.last().filter(|last| typed.iter().all(|key| key == *last)).cloned().unwrap_or(plain))
 }
 
 fn catalog_info(catalog: Catalog) -> StoreCatalog {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use control::server::Commands;
 use control::{Atomically, Failure, KeyOperation, ResolvePrepared, TransactionOutcome, TransactionPart};
 use durable::{Caller, DurableCall, Error, Read, Refused, Transaction, Value, Version, Write};
+use genserver::cbor::exact_json::check_verbatim;
 use genserver::{JsonCast, JsonFailure, JsonRequest, Wire};
 use netkernel::Executed;
 use serde::{Deserialize, Serialize};
@@ -70,7 +71,7 @@ fn part(caller: &Caller, TransactionPart { kind, key, operation }: TransactionPa
         }
         KeyOperation::Read => part.2.push(registers.read(&key)),
         KeyOperation::Write { value, if_version } => {
-            value.as_deref().map(str::parse::<Value>).transpose().map_err(invalid)?;
+            value.as_deref().map(check_verbatim).transpose().map_err(invalid)?;
             let write = value.map_or_else(|| registers.remove(&key), |text| registers.set(&key, Json(text)));
             part.3.push(if_version.map(Version).into_iter().fold(write, Write::if_version));
         }
@@ -93,7 +94,7 @@ fn error_of(answer: Answer) -> String {
         Ok(reply) => {
             let error = reply.strip_prefix(r#"{"Err":"#).and_then(|rest| rest.strip_suffix('}'));
             // A map may have further fields.
-            error.filter(|error| error.parse::<Value>().is_ok()).unwrap_or(&reply).to_owned()
+            error.filter(|error| check_verbatim(error).is_ok()).unwrap_or(&reply).to_owned()
         }
         Err(JsonFailure::Failed { reason }) => quoted(&reason),
         Err(failure) => quoted(&failure.to_string()),

@@ -10,7 +10,7 @@ use table::{Json, Key, PARTITIONS, Table, TableError};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::commands::{failed, key_of, table_key, unread};
+use super::commands::{check_exact, failed, key_of, table_key, unread};
 
 pub(super) async fn dump(table: &Table<Json>, asked: &DumpTable) -> Result<TablePage, Failure> {
     let found = table.dump(asked.after.as_ref().map(key_of).transpose()?).await.map_err(unread)?;
@@ -81,6 +81,7 @@ fn validate(table: &Table<Json>, record: TableRecord, as_json: bool) -> Result<(
         }
         let text = String::from_utf8(value.bytes).map_err(|error| error.to_string())?;
         let json = text.parse::<Json>().map_err(|error| error.to_string())?;
+        check_exact(table, &key, &json)?;
         Ok(Timed { value: table.encode(&json).map_err(|error| error.to_string())?, expires_in })
     };
     let values: Vec<Timed> = record.values.into_iter().map(value).collect::<Result<_, String>>()?;

@@ -10,6 +10,7 @@ use control::{
     TableRequest,
 };
 use genserver::Executed;
+use genserver::cbor::exact_json::{self, Narrowing};
 use netkernel::NodeId;
 use table::{AdminError, Json, Key, KeyError, Read, Table, TableError, Tables, Watch, WatchError};
 use tokio::time::Instant;
@@ -204,14 +205,21 @@ fn parsed(table: &Table<Json>, key: &Key, value: &str) -> Result<Json, Failure> 
         .ok()
         .filter(|json| table.encode(json).is_ok() || table.encode(&text).is_err())
         .unwrap_or(text);
-    let rewrite =
-        |json: &str| Some(table.decode(key, &table.encode(&json.parse().ok()?).ok()?).ok()?.to_string());
-    match genserver::cbor::unknown_field(json.as_str(), &rewrite) {
-        Some(field) => {
-            Err(Failure::Invalid { reason: format!("nothing was written: unknown field `{field}`") })
-        }
+    let unwritten = |reason| Failure::Invalid { reason: format!("nothing was written: {reason}") };
+    check_exact(table, key, &json).map_err(unwritten)?;
+    match genserver::cbor::unknown_field(json.as_str(), &|json| rewritten(table, key, json)) {
+        Some(field) => Err(unwritten(format!("unknown field `{field}`"))),
         None => Ok(json),
     }
+}
+
+/// Fails if the table's type would round a number, or drop one of two fields with the same name.
+pub(super) fn check_exact(table: &Table<Json>, key: &Key, json: &Json) -> Result<(), String> {
+    exact_json::check(json.as_str(), Narrowing::Rejected, &|json| rewritten(table, key, json))
+}
+
+fn rewritten(table: &Table<Json>, key: &Key, json: &str) -> Option<String> {
+    Some(table.decode(key, &table.encode(&json.parse().ok()?).ok()?).ok()?.to_string())
 }
 
 pub(super) fn key_of(key: &TableKey) -> Result<Key, Failure> {

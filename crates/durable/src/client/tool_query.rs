@@ -1,0 +1,126 @@
+//! Queries for tools, whose bounds are JSON. A bound is read as the type of the stored keys, or the query fails.
+
+use std::fmt;
+use std::ops::Bound;
+
+use serde::de::DeserializeOwned;
+
+use super::query::Query;
+use crate::error::Error;
+use crate::format::encoding::Value;
+use crate::format::encoding::tool_keys::{self, Role};
+
+/// Which rows a tool wants. The keys are in JSON.
+#[derive(Debug, Clone)]
+pub struct JsonBounds {
+    /// As for [`Query::prefix`].
+    pub prefix: Option<String>,
+    /// The lower bound.
+    pub from: Bound<String>,
+    /// The upper bound.
+    pub to: Bound<String>,
+    /// The caller knows that the keys have their stored form.
+    pub is_literal: bool,
+}
+
+/// A [`Query`] whose bounds are checked when its first row is read.
+pub struct ToolQuery<V> {
+    query: Query<Value, V>,
+    /// `None` once they are part of the query.
+    bounds: Option<JsonBounds>,
+}
+
+impl<V: DeserializeOwned> ToolQuery<V> {
+    /// `query` has no range, and has not been read.
+    #[must_use]
+    pub fn new(query: Query<Value, V>, bounds: JsonBounds) -> Self {
+        Self { query, bounds: Some(bounds) }
+    }
+
+    /// As [`Query::cursor`].
+    #[must_use]
+    pub fn cursor(&self) -> Option<String> {
+        self.query.cursor()
+    }
+
+    /// As [`Query::next`].
+    ///
+    /// # Errors
+    ///
+    /// Also [`Error::Invalid`] for a bound of another type than the stored keys.
+    pub async fn next(&mut self) -> Result<Option<(Value, V)>, Error> {
+        let Some(bounds) = self.bounds.clone() else { return self.query.next().await };
+        let mut query = self.narrowed(&bounds, &[])?;
+        let mut row = query.next().await?;
+        // Usually the first row shows that the bounds are right as they are, and nothing else is read.
+        let mut samples = Vec::from_iter(row.as_ref().map(|(key, _)| key.clone()));
+        let mut is_right = true;
+        for (json, role) in bounds.keys() {
+            is_right &= bounds.is_literal || self.sample(json, role, &mut samples).await?;
+        }
+        if !is_right {
+            query = self.narrowed(&bounds, &samples)?;
+            row = query.next().await?;
+        }
+        *self = Self { query, bounds: None };
+        Ok(row)
+    }
+
+    /// Adds the stored keys that show the type of a bound. Returns whether the bound is right as it is.
+    ///
+    /// Elements sort by their kind first. So the neighbours of a bound show its type, also where most keys have a `None` or another
+    /// variant. Converting one element moves the bound, and its new neighbours show the next element.
+    async fn sample(&self, json: &str, role: Role, samples: &mut Vec<Value>) -> Result<bool, Error> {
+        let mut visited = Vec::new();
+        while visited.len() < MOVES_MAX {
+            let read = tool_keys::read(json, role, samples).or_else(|_| tool_keys::read(json, role, &[]));
+            let place = read.map_err(Error::invalid)?;
+            if visited.contains(&place) {
+                break;
+            }
+            for mut side in [self.query.whole().range(..&place).rev(), self.query.whole().range(&place..)] {
+                if tool_keys::is_confirmed(json, role, samples) {
+                    return Ok(true);
+                }
+                samples.extend(side.take(1).await?.into_iter().map(|(key, _)| key));
+            }
+            visited.push(place);
+        }
+        Ok(tool_keys::is_confirmed(json, role, samples))
+    }
+
+    fn narrowed(&self, bounds: &JsonBounds, samples: &[Value]) -> Result<Query<Value, V>, Error> {
+        let read = |json: &str, role| tool_keys::read(json, role, samples).map_err(Error::invalid);
+        let bound = |bound: &Bound<String>| match bound {
+            Bound::Included(json) => read(json, Role::Bound).map(Bound::Included),
+            Bound::Excluded(json) => read(json, Role::Bound).map(Bound::Excluded),
+            Bound::Unbounded => Ok(Bound::Unbounded),
+        };
+        let query = self.query.unread_copy().range((bound(&bounds.from)?, bound(&bounds.to)?));
+        Ok(match &bounds.prefix {
+            Some(json) => query.prefix(&read(json, Role::Prefix)?),
+            None => query,
+        })
+    }
+}
+
+impl JsonBounds {
+    fn keys(&self) -> Vec<(&str, Role)> {
+        let mut keys = Vec::from_iter(self.prefix.as_deref().map(|json| (json, Role::Prefix)));
+        for bound in [&self.from, &self.to] {
+            if let Bound::Included(json) | Bound::Excluded(json) = bound {
+                keys.push((json, Role::Bound));
+            }
+        }
+        keys
+    }
+}
+
+impl<V> fmt::Debug for ToolQuery<V> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.query.fmt(formatter)
+    }
+}
+
+/// Each move converts a further element of a tuple, and serde's longest tuple has sixteen.
+const MOVES_MAX: usize = 17;
