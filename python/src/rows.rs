@@ -9,7 +9,7 @@ use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use clusterluck::durable::{Log, Map, Rows, Value};
+use clusterluck::durable::{JsonBounds, Log, Map, Rows, Value};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use serde::de::DeserializeOwned;
@@ -63,6 +63,7 @@ pub(crate) struct Bounds {
     stop: Option<String>,
     prefix: Option<String>,
     pub(crate) is_reversed: bool,
+    is_literal: bool,
 }
 
 #[derive(Deserialize)]
@@ -137,14 +138,22 @@ impl Collection {
 }
 
 impl Bounds {
-    pub(crate) fn prefix(&self) -> Result<Option<Value>, Failure> {
+    fn prefix(&self) -> Result<Option<Value>, Failure> {
         Ok(self.prefix.as_deref().map(str::parse).transpose()?)
     }
 
-    pub(crate) fn range<K: FromStr>(&self) -> Result<(Bound<K>, Bound<K>), K::Err> {
+    fn range<K: FromStr>(&self) -> Result<(Bound<K>, Bound<K>), K::Err> {
         let bound = |key: &Option<String>| key.as_deref().map(str::parse).transpose();
         let (start, stop) = (bound(&self.start)?, bound(&self.stop)?);
         Ok((start.map_or(Bound::Unbounded, Bound::Included), stop.map_or(Bound::Unbounded, Bound::Excluded)))
+    }
+}
+
+impl From<Bounds> for JsonBounds {
+    fn from(Bounds { start, stop, prefix, is_literal, .. }: Bounds) -> Self {
+        let from = start.map_or(Bound::Unbounded, Bound::Included);
+        let to = stop.map_or(Bound::Unbounded, Bound::Excluded);
+        Self { prefix, from, to, is_literal }
     }
 }
 

@@ -166,7 +166,7 @@ class Caller(Base):
         self.close()
 
     def _send(self, to: To, message: str, value: object, reply: Any, is_cast: bool, timeout: float) -> Any:
-        said, threads = (message, _values.dump(value)), this_thread.threads
+        said, threads = (message, _values.dump_message(value)), this_thread.threads
         if threads is None:
             text = self._native.call(to, said, is_cast, timeout)
         else:

@@ -111,15 +111,18 @@ class Collection(_values.InRows):
 
     def _items(self, bounds: dict[str, Any]) -> Iterator[tuple[Any, Any]]:
         """A page that the loop's own writes may have outdated is read again."""
-        after, limit, prefix = None, 16, _elements(_values.load(bounds["prefix"] or "[]"))
+        after, limit, prefix = None, 16, _ordering.elements_of(_values.load(bounds["prefix"] or "[]"))
         while page := self._execute({"page": {**bounds, "after": after, "limit": limit}}):
             writes, limit = self._writes, min(2 * limit, PAGE_MAX)
             for after, text in page:
                 plain = _values.load(after)
-                if _elements(plain)[: len(prefix)] != prefix:
+                if _ordering.elements_of(plain)[: len(prefix)] != prefix:
                     return
                 key = _ordering.read(plain, self._types()[0])
-                yield key, self._read(_ordering.dump(key), text).value
+                name = _ordering.dump(key)
+                if name != after:
+                    _ordering.check_stored(plain, self._types()[0])
+                yield key, self._read(name, text).value
                 if self._writes != writes:
                     limit = 1
                     break
@@ -177,6 +180,7 @@ class Map(Collection, Generic[K, V]):
     """
 
     _shape = "map"
+    _are_keys_checked = False
 
     def __getitem__(self, key: K) -> V:
         read = self._get(self._key(key))
@@ -195,19 +199,25 @@ class Map(Collection, Generic[K, V]):
         return default if read is None else read.value
 
     def __contains__(self, key: K) -> bool:
-        return self._execute({"get": self._key(key)}) is not None
+        name = self._key(key)
+        if self._execute({"get": name}) is not None:
+            return True
+        self._check_keys(name)
+        return False
 
     def __setitem__(self, key: K, value: V) -> None:
         name, of = self._key(key), self._types()[1]
         text = _state.dump_row(value, of, "the value")
         if unknown := self._unknown(name, value):
             text = unknown.restore(value)
+        self._check_keys(name)
         self._write({"insert": [name, text]})
         self._rows.watched.pop((self._slot, name), None)
 
     def __delitem__(self, key: K) -> None:
         name = self._key(key)
         if not self._write({"remove": name}):
+            self._check_keys(name)
             raise KeyError(key)
         self._rows.watched.pop((self._slot, name), None)
 
@@ -227,10 +237,26 @@ class Map(Collection, Generic[K, V]):
         self, start: K | None = None, stop: K | None = None, *, prefix: object = None, reverse: bool = False
     ) -> Iterator[tuple[K, V]]:
         """The rows from `start` to before `stop`, or those whose tuple key begins with the elements of `prefix`."""
-        return self._items(bounds(start, stop, prefix, reverse, self._types()[0]))
+        wanted = bounds(start, stop, prefix, reverse, self._types()[0])
+        self._check_keys(str(wanted["start"] or wanted["stop"] or "null"))
+        return self._items(wanted)
 
     def __iter__(self) -> Iterator[K]:
         return (key for key, _ in self.items())
+
+    def _get(self, key: str) -> _Read | None:
+        read = super()._get(key)
+        if read is None:
+            self._check_keys(key)
+        return read
+
+    def _check_keys(self, wanted: str) -> None:
+        """Raises `TypeError` if the last stored key is from another type. The first one may be `None`."""
+        if not self._are_keys_checked:
+            last = {**bounds(None, None, None, True, Any), "after": None, "limit": 1}
+            for key, _ in self._execute({"page": last}):
+                _ordering.check_stored(_values.load(key), self._types()[0], _values.load(wanted))
+            self._are_keys_checked = True
 
     def _unknown(self, key: str, value: object) -> Unknown | None:
         """The unknown fields of the row that a value replaces."""
@@ -243,10 +269,6 @@ class Map(Collection, Generic[K, V]):
         return None if old is None else old.unknown
 
 
-def _elements(key: Any) -> list[Any]:
-    return key if isinstance(key, list) else [key]
-
-
 def bounds(start: object, stop: object, prefix: object, reverse: bool, of: Any) -> dict[str, object]:
     """A range of keys, each in JSON. The type decides how a key is stored, as for the 1 of a `float`."""
     if prefix is not None and not (start is None and stop is None):
@@ -257,5 +279,11 @@ def bounds(start: object, stop: object, prefix: object, reverse: bool, of: Any) 
             return None
         return _ordering.dump(key if of is Any else _values.load(_values.dump(key), of))
 
-    first = None if prefix is None else _ordering.dump(prefix)
-    return {"start": dump(start), "stop": dump(stop), "prefix": first, "is_reversed": reverse}
+    first = None if prefix is None else _ordering.dump(_ordering.prefix_as(prefix, of))
+    return {
+        "start": dump(start),
+        "stop": dump(stop),
+        "prefix": first,
+        "is_reversed": reverse,
+        "is_literal": _ordering.is_literal(of),
+    }

@@ -18,13 +18,13 @@ def encode_arguments(message: str, by_position: tuple[object, ...], by_name: dic
     if by_position and by_name:
         raise TypeError(f"give the arguments of `{message}` all by position, or all by name")
     if len(by_position) != 1:
-        return _values.Encoded(_values.dump(by_position or by_name or None) + _ALL_ARGUMENTS)
+        return _values.Encoded(_values.dump_message(by_position or by_name or None) + _ALL_ARGUMENTS)
     if isinstance(by_position[0], dict):
         raise TypeError(
             f"a server in Rust could take the keys of this dictionary for the parameters of `{message}`: "
             f"give it by name, as in `{message}(parameter=…)`, or use `call` if it is the whole message"
         )
-    return _values.Encoded(_values.dump(by_position[0]) + _ONE_ARGUMENT)
+    return _values.Encoded(_values.dump_message(by_position[0]) + _ONE_ARGUMENT)
 
 
 class Refused(Exception):
@@ -78,16 +78,25 @@ class Method:
 
     def read(self, text: str) -> list[Any]:
         """The arguments: by name, by position, or one bare value. Those with defaults may be missing."""
+        if text.removesuffix(_ONE_ARGUMENT).removesuffix(_ALL_ARGUMENTS).endswith(_values.STRICT):
+            with _values.strictly():
+                return self._read(text, is_strict=True)
+        return self._read(text, is_strict=False)
+
+    def _read(self, text: str, *, is_strict: bool) -> list[Any]:
+        plain = _values.load_message(text.rstrip())
         if text.endswith((_ONE_ARGUMENT, _ALL_ARGUMENTS)):
-            plain = _values.load(text.rstrip())
             return self._read_exactly([plain] if text.endswith(_ONE_ARGUMENT) else plain or [])
-        plain = _values.load(text)
         if not self.kinds and plain not in (None, {}, []):
             raise ValueError("it has no value")
         if not self.kinds or (plain is None and len(self.defaults) == len(self.kinds)):
             return []
         if len(self.kinds) == 1:
             return [self._read_only_argument(plain)]
+        if isinstance(plain, dict) and is_strict:
+            return self._read_exactly(
+                {name: each for name, each in plain.items() if name in self.kinds or each is not None}
+            )
         if isinstance(plain, dict):
             given = plain
         else:

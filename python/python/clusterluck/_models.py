@@ -2,7 +2,7 @@
 
 import inspect
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
 from clusterluck import _scalars, _types
@@ -28,8 +28,13 @@ def read(of: Any, text: str, at: str, *, is_stored: bool) -> Any:
         raise ValueError(shorten(f"{'.'.join([at, *map(str, first['loc'])])}: {first['msg']}")) from None
 
 
-def write(model: Any, unknown: UnknownFields, without: Collection[str] = ()) -> Any:
-    """A model as JSON data, with the unknown fields of its objects. Raises `TypeError` unless it comes back."""
+def write(
+    model: Any, unknown: UnknownFields, without: Collection[str] = (), compare: Callable[[Any, Any], None] | None = None
+) -> Any:
+    """A model as JSON data, with the unknown fields of its objects. Raises `TypeError` unless it comes back.
+
+    `compare` is a further check of the model and its reloaded copy.
+    """
     name, options = type(model).__name__, {"exclude": set(without) or None, "round_trip": True, "warnings": False}
     try:
         plain = model.model_dump(mode="json", by_alias=True, **options)
@@ -39,6 +44,8 @@ def write(model: Any, unknown: UnknownFields, without: Collection[str] = ()) -> 
         reloaded = read(type(model), json.dumps(plain), name, is_stored=bool(unknown))
     except ValueError as error:
         raise TypeError(f"a {name} cannot be written in JSON and read back: {shorten(str(error))}") from None
+    if compare is not None:
+        compare(model, reloaded)
     if at := _difference(model.model_dump(**options), reloaded.model_dump(**options), name):
         raise TypeError(
             f"{shorten(at)} would change when it is written as JSON and read back: "
@@ -66,6 +73,12 @@ def keys(of: Any, name: str) -> list[str]:
     aliases = getattr(field.validation_alias, "choices", [field.validation_alias])
     read_from = [getattr(alias, "path", [alias])[0] for alias in aliases if alias is not None]
     return [field.serialization_alias or name, *read_from, name]
+
+
+def may_rename_fields(of: Any) -> bool:
+    """Whether a validator sees the data of a model first, so that it may use a field that the model lacks."""
+    validators = of.__pydantic_decorators__.model_validators.values() if _types.is_model(of) else ()
+    return any(validator.info.mode != "after" for validator in validators)
 
 
 def is_of_pydantic(of: Any, method: str) -> bool:

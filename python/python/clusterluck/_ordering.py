@@ -1,7 +1,7 @@
 """The keys of maps and indexes, which must sort as their values do. `src/ordering.rs` has their stored forms."""
 
 import enum
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Literal, get_args, is_typeddict
@@ -44,6 +44,32 @@ def dump(key: object) -> str:
     return _values.dump(sortable(key))
 
 
+def prefix_as(prefix: object, of: Any) -> object:
+    """The first elements of a key, as their types. Raises `ValueError` if they have other types."""
+    kinds = [member for member in _types.members(of) if member is not type(None)]
+    if len(kinds) != 1 or kinds[0] in (Any, object, bytes):
+        return prefix
+    elements = list(prefix) if isinstance(prefix, tuple | list) else [prefix]
+    origin, arguments = _types.origin(kinds[0]), list(get_args(kinds[0]))
+    if _values.is_named_tuple(origin):
+        kinds = list(_types.hints(kinds[0]).values())
+    elif origin is tuple and ... not in arguments:
+        kinds = arguments
+    elif origin in (tuple, list, Sequence, frozenset):
+        kinds = arguments[:1] * len(elements)
+    else:
+        kinds = [of]
+    for index, kind in enumerate(kinds[: len(elements)]):
+        if kind is not Any:
+            elements[index] = _values.read(_values.load(_values.dump(elements[index])), kind, "the prefix")
+    return elements
+
+
+def is_literal(of: Any) -> bool:
+    """Whether a bound of that type may be unlike the stored keys: any text, or any member of a union."""
+    return of is str or any(len(members) > 1 for members in _unions(of))
+
+
 def sortable(key: object) -> object:
     """The key with its decimals and times in their stored forms. Raises `ValueError` if it would not sort."""
     if isinstance(key, tuple | list):
@@ -70,6 +96,40 @@ def read(stored: Any, of: Any) -> Any:
             return _values.read([plain], of)
         except ValueError:
             raise error from None
+
+
+def check_stored(stored: Any, of: Any, wanted: Any = None) -> None:
+    """Raises `TypeError` if a map's key was stored by a type with another form, so that lookups would miss it.
+
+    A key that the type cannot read may be from a later build. It passes if it has the structure of the key `wanted`.
+    """
+    if any(Any in members or object in members for members in _unions(of)):
+        return
+    try:
+        written = _values.load(dump(read(stored, of)))
+        fits = is_same(written, stored)
+    except ValueError:
+        fits = wanted is None or _are_alike(elements_of(wanted), elements_of(stored))
+    if not fits:
+        raise TypeError(
+            f"the map has a key that {of} writes differently, so lookups and ranges would miss it: "
+            "restore the earlier type of its keys, and move the rows to a new map"
+        )
+
+
+def is_same(one: Any, other: Any) -> bool:
+    """Whether two stored keys are one. 1 and 1.0 are two."""
+    return _values.dump(elements_of(one)) == _values.dump(elements_of(other))
+
+
+def elements_of(key: Any) -> list[Any]:
+    """The elements of a stored key."""
+    return key if isinstance(key, list) else [key]
+
+
+def _are_alike(these: list[Any], those: list[Any]) -> bool:
+    pairs = zip(these, those, strict=False)
+    return len(these) == len(those) and all(None in pair or type(pair[0]) is type(pair[1]) for pair in pairs)
 
 
 def _plain(stored: Any) -> Any:

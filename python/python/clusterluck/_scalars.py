@@ -10,6 +10,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
+from clusterluck._numbers import Long
 from clusterluck._quoting import refuse
 
 ZEROS_MAX = 100
@@ -86,6 +87,8 @@ def _uuid(plain: object) -> UUID:
 
 
 def _decimal(plain: Any) -> Decimal:
+    if isinstance(plain, Long):
+        raise ValueError
     if type(plain) is float and float(f"{plain:.{FLOAT_DIGITS}g}") != plain:
         raise ValueError
     return Decimal(_match(_DECIMAL, repr(plain) if type(plain) in (int, float) else plain)[0])

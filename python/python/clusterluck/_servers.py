@@ -87,7 +87,7 @@ class Servers:
 
     def save(self, work: Work) -> object:
         """The state of a server that moves."""
-        return self.objects[work.server][0]
+        return _saved(self.objects[work.server][0], work.name)
 
     def merge(self, work: Work) -> object:
         """Two states of one key, after a partition."""
@@ -96,7 +96,7 @@ class Servers:
         merged = self.coroutines.finish(one.merge(other))
         if not isinstance(merged, of):
             raise TypeError(f"`merge` must return the merged {of.__name__}")
-        return merged
+        return _saved(merged, work.name)
 
     def turn(self, work: Work) -> object:
         """A message for a durable server."""
@@ -115,6 +115,16 @@ class Servers:
         """A cast to a durable server, before it is stored."""
         tag, text = _values.load(work.text or "")
         self.durable_kinds[work.name].handlers.read(tag, text or "null")
+
+
+def _saved(state: object, kind: str) -> _values.Encoded:
+    """A keyed server's state. A part that changes its class is only logged, because an error would lose the whole state."""
+    try:
+        return _values.Encoded(_values.dump(state))
+    except TypeError as error:
+        text = _values.dump_with(state, {}, ())
+        _log.error("a state of `%s` is saved with a loss: %s", kind, str(error))
+        return _values.Encoded(text)
 
 
 def _text(error: BaseException) -> str:

@@ -6,6 +6,7 @@ import inspect
 from typing import Any, ClassVar, get_origin, get_type_hints
 
 from clusterluck import _scalars, _types, _values
+from clusterluck._numbers import Rounded
 from clusterluck._quoting import shorten
 
 
@@ -30,6 +31,8 @@ def check(server: object, plain: Any, of: type) -> None:
     """Raises `TypeError` unless the object comes back from its stored fields as it is."""
     try:
         reloaded = _values.read(plain, of)
+    except Rounded as error:
+        raise TypeError(of.__name__ + str(error).removeprefix("it")) from None
     except ValueError as error:
         raise TypeError(f"the new state does not match the types of {of.__name__}: {error}") from None
     _compare(server, reloaded, of.__name__)

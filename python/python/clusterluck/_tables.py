@@ -1,6 +1,5 @@
 """Replicated tables."""
 
-import json
 from collections.abc import Iterator
 from typing import Any, Generic, Literal, TypeVar
 
@@ -69,7 +68,7 @@ def value(text: str, of: Any) -> Any:
 
 def page(text: str, of: Any) -> list[tuple[Found, Any]]:
     """Decodes a page of a scan."""
-    return [(_found(row, field), _values.read(plain, of)) for row, field, plain in json.loads(text)]
+    return [(_found(row, field), _values.read(plain, of)) for row, field, plain in _values.load(text)]
 
 
 def _bytes(key: Key) -> tuple[bytes, bytes | None]:

@@ -1,16 +1,18 @@
 """Python values as JSON, the way serde writes the types of Rust."""
 
+import contextlib
 import dataclasses
 import enum
 import functools
 import json
 import threading
 import types
-from collections.abc import Callable, Collection
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator
 from decimal import Decimal
 from typing import Any, Literal, Union, get_args, get_origin, is_typeddict
 
-from clusterluck import _models, _scalars, _types
+from clusterluck import _classes, _models, _numbers, _scalars, _types
 from clusterluck._errors import CallFailed
 from clusterluck._models import UnknownFields
 from clusterluck._quoting import quote, refuse, shorten
@@ -31,38 +33,70 @@ class InRows:
 
 class _Reading(threading.local):
     unknown: UnknownFields | None = None
+    is_strict = False
 
 
 _reading = _Reading()
 _ONLY_A_FIELD = "can only be a field of a durable server's own class"
 
+STRICT = "\t \t"
+"""White space after a message, as `JsonRequest::STRICT` in Rust: its server rejects a field that it would ignore."""
+_STRICT_FROM_PYTHON = "\t\r\t" + STRICT
 
-def dump(value: object) -> str:
-    """The value in JSON. Raises `TypeError` or `ValueError` if it has no JSON form."""
+
+def dump(value: object, marker: str = "") -> str:
+    """The value in JSON. Raises `TypeError` or `ValueError` if it has no JSON form, or a part would lose its class.
+
+    `marker` is appended if it has an object of a subclass whose declared type only the reader knows.
+    """
     if type(value) is Encoded:
         return str(value)
     try:
         return _encode(value)
     except TypeError:
-        pass  # the encoder knows only strings and numbers as keys
-    return _dump_by(_plain, value)
+        pass  # the encoder knows only strings and numbers as keys, and no subclasses
+    text = _dump_by(_plain, value)
+    objects = list(_classes.outermost(value))
+    _check_classes([each for each in objects if not _types.is_model(type(each))])  # `_plain` has checked the models
+    return text + marker if any(map(_classes.is_derived, objects)) else text
+
+
+def dump_message(value: object) -> str:
+    """Like `dump`. A server that would read a subclass as its base, and so lose a field, rejects the message."""
+    return dump(value, _STRICT_FROM_PYTHON)
 
 
 def dump_as(value: object, kind: Any) -> str:
-    """Like `dump`. It also raises `TypeError` if the JSON cannot be read as that type."""
+    """Like `dump`. It also raises `TypeError` if the JSON cannot be read as that type, or as the same classes."""
     text = dump(value)
     if kind is not Any:
         try:
-            load(text, kind)
+            reloaded = load(text, kind)
         except ValueError as error:
             raise TypeError(f"the value could not be read back as its type: {error}") from None
+        _classes.compare(value, reloaded, "the value")
     return text
 
 
+def _check_classes(objects: list[Any]) -> None:
+    """Raises `TypeError` if an object that is read as its own class would have a part of another class."""
+    for each in filter(_classes.holds_derived, objects):
+        try:
+            reloaded = load(dump_with(each, {}, ()), getattr(each, "__orig_class__", type(each)))
+        except (NameError, TypeError, ValueError):
+            continue  # no reader can use this class, so none loses a field by it
+        _compare_classes(each, reloaded)
+
+
+def _compare_classes(live: object, reloaded: object) -> None:
+    _check_classes(_classes.compare(live, reloaded, type(live).__name__))
+
+
 def dump_with(value: object, unknown: UnknownFields, without: Collection[str]) -> str:
-    """Like `dump`, with the unknown fields of its objects, and without some fields of the outermost."""
-    if not (unknown or without):
-        return dump(value)
+    """Like `dump`, with the unknown fields of its objects, and without some fields of the outermost.
+
+    It leaves the check of classes to its caller.
+    """
 
     def plain(each: object) -> object:
         if _types.is_model(type(each)):
@@ -110,10 +144,24 @@ def _plain(value: object) -> object:
     if (text := _scalars.write(value)) is not None:
         return text
     if _types.is_model(type(value)):
-        return _models.write(value, {})
+        return _models.write(value, {}, compare=_compare_classes)
     if isinstance(value, InRows):
         raise TypeError(f"a {type(value).__name__} {_ONLY_A_FIELD}: send or store its rows instead")
     raise TypeError(f"a {type(value).__name__} cannot be written in JSON: make it a dataclass, or plain data")
+
+
+def _plain_unless_derived(value: object) -> object:
+    if _classes.is_derived(value):
+        raise TypeError
+    return _plain(value)
+
+
+def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        ((name, _),) = Counter(name for name, _ in pairs).most_common(1)
+        raise ValueError(f"duplicate field `{shorten(name)}`")
+    return fields
 
 
 def _encoder(plain: Callable[[object], object]) -> Callable[[object], str]:
@@ -121,8 +169,9 @@ def _encoder(plain: Callable[[object], object]) -> Callable[[object], str]:
 
 
 # `json.dumps` makes an encoder each time, and `json.loads` looks for white space. Both take longer than a short message.
-_encode = _encoder(_plain)
-_decode = json.JSONDecoder().raw_decode
+_encode = _encoder(_plain_unless_derived)
+_decode = json.JSONDecoder(parse_float=_numbers.parse).raw_decode
+_messages = json.JSONDecoder(parse_float=_numbers.parse, object_pairs_hook=_without_duplicates)
 
 
 def load(text: str, kind: Any = Any) -> Any:
@@ -132,8 +181,29 @@ def load(text: str, kind: Any = Any) -> Any:
     except ValueError:
         end = -1
     if end != len(text):
-        plain = json.loads(text)  # a person has written it, or it is not JSON
+        plain = json.loads(text, parse_float=_numbers.parse)  # a person has written it, or it is not JSON
     return plain if kind is Any else read(plain, kind)
+
+
+def load_message(text: str) -> Any:
+    """The JSON data of a message. Raises `ValueError` if it has a field twice."""
+    return _messages.decode(text) if "{" in text else load(text)
+
+
+@contextlib.contextmanager
+def strictly() -> Iterator[None]:
+    """Within it, reading a dataclass or a model raises `ValueError` for an unknown field that is not null."""
+    outer, _reading.is_strict = _reading.is_strict, True
+    try:
+        yield
+    finally:
+        _reading.is_strict = outer
+
+
+def _reject_unknown(of: type, fields: dict[str, Any], at: str) -> None:
+    for name, value in fields.items():
+        if value is not None:
+            raise ValueError(f"{at}: unknown field `{name}`, which a {of.__name__} would lose")
 
 
 def answer(text: str, kind: Any) -> Any:
@@ -252,7 +322,7 @@ def _make(kind: Any) -> _Reader:
     if kind in (bytes, bytearray):
         return lambda plain, at: _bytes(kind, _of(list, plain, at), at)
     if kind is float:
-        return lambda plain, at: float(_of((int, float), plain, at, "float"))
+        return lambda plain, at: _numbers.to_float(_of((int, float), plain, at, "float"), at)
     if kind in (bool, int, str):
         return lambda plain, at: _of(kind, plain, at)
     if container is tuple:
@@ -317,6 +387,8 @@ def _dataclass(annotation: Any) -> _Reader:
                     known[field.name] = value
                 else:
                     later.append((field.name, value))
+        if len(given) > len(known) + len(later) and _reading.is_strict:
+            _reject_unknown(kind, {name: value for name, value in given.items() if name not in readers}, at)
         try:
             made = kind(**known)
         except TypeError as error:
@@ -338,6 +410,12 @@ def _model(kind: Any) -> _Reader:
             rows = {name: value for name, value in plain.items() if isinstance(value, InRows)}
             plain = {name: value for name, value in plain.items() if name not in rows}
         made = _models.read(kind, dump(plain), at, is_stored=_reading.unknown is not None)
+        if _reading.unknown is None:  # a stored model has written its numbers itself
+            _numbers.check_model(made, plain, at)
+        if _reading.is_strict:
+            for each, fields in _models.unknown_fields(made, plain).values():
+                if not _models.may_rename_fields(type(each)):
+                    _reject_unknown(type(each), fields, at)
         vars(made).update(rows)  # it may be frozen
         if _reading.unknown is not None:
             _reading.unknown.update(_models.unknown_fields(made, plain))

@@ -192,7 +192,7 @@ class Caller:
                 yield event
 
     async def _send(self, to: To, message: str, value: object, reply: Any, is_cast: bool, timeout: float) -> Any:
-        begin, said = self._open()._native.begin, (message, _values.dump(value))
+        begin, said = self._open()._native.begin, (message, _values.dump_message(value))
         text = await self._wait(lambda number: begin(number, to, said, is_cast, timeout))
         return _values.answer(text, reply)
 
