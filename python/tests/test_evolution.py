@@ -3,13 +3,13 @@
 import contextlib
 import json
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, make_dataclass, replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from clusterluck import CallFailed, Durable, Error, Log, Map
+from clusterluck import CallFailed, Durable, Error, Log, Map, _registers
 from clusterluck._unknown import Unknown
 from conftest import NodeOf
 
@@ -144,8 +144,8 @@ def restored(change: Callable[[Cart], object]) -> list[str]:
         (lambda cart: cart.items.reverse(), "2b 1g 0r 0r"),
         (lambda cart: cart.items.pop(1), "0r 2b 0r"),
         (lambda cart: cart.items.append(Item(1)), "0r 1g 2b 1 0r"),
-        (lambda cart: cart.items.__setitem__(1, Item(7)), "0r 7g 2b 0r"),
-        (lambda cart: setattr(cart, "items", [Item(7), Item(2), Item(1)]), "7r 2b 1g 0r"),
+        (lambda cart: setattr(cart.items[1], "count", 7), "0r 7g 2b 0r"),
+        (lambda cart: setattr(cart, "items", [Item(0), Item(2), Item(1)]), "0r 2b 1g 0r"),
         (lambda cart: cart.named.update(a=Item(7), b=Item(8)), "0r 1g 2b 7r 8"),
         (lambda cart: cart.named.update(b=cart.items.pop(), a=cart.items.pop()), "0r 1g 2b"),
     ],
@@ -157,3 +157,33 @@ def test_an_unknown_field_stays_with_its_element(change: Callable[[Cart], object
 def test_an_unknown_field_with_no_clear_place_is_an_error() -> None:
     with pytest.raises(Error, match="has the field `colour`"):
         restored(lambda cart: setattr(cart, "items", [Item(7), Item(8), Item(9)]))
+
+
+def test_an_object_does_not_inherit_from_the_one_that_it_replaces() -> None:
+    with pytest.raises(Error, match="has the field `colour`"):
+        restored(lambda cart: cart.items.__setitem__(1, Item(7)))
+
+
+def test_a_register_keeps_the_fields_that_its_read_has_ignored() -> None:
+    read = _registers.remembered("kept", '["a", {"count": 1, "colour": "r"}, 7]', Item)
+    assert json.loads(_registers.dump("kept", "a", Item(2), Item, read.version)) == {"count": 2, "colour": "r"}
+    assert _registers.must_read("kept", "a", Item(2), None)
+
+
+@pytest.mark.parametrize(("of", "key"), [(float, 1.0), (str, "1"), (tuple[int, int], (1, 0))])
+def test_a_map_whose_keys_have_changed_their_type_fails_by_name(deploy: Deploy, of: Any, key: object) -> None:
+    def shelf(keys: Any) -> type:
+        return make_dataclass("Shelf", [("rows", Map[keys, int], field(default_factory=Map))], bases=(Scripted,))
+
+    with deploy(shelf(int)) as shelves:
+        script(shelves, lambda shelf: shelf.rows.__setitem__(1, 7))
+    uses: list[Callable[[Any], object]] = [
+        lambda shelf: shelf.rows.get(key),
+        lambda shelf: shelf.rows.pop(key, None),
+        lambda shelf: shelf.rows.__setitem__(key, 8),
+        lambda shelf: list(shelf.rows.items(key)),
+    ]
+    with deploy(shelf(of)) as shelves:
+        for use in uses:
+            with pytest.raises(CallFailed, match="writes differently"):
+                script(shelves, use)

@@ -16,11 +16,14 @@ use crate::client::TIMEOUT_MAX;
 use crate::collections::{Source, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
+use crate::first_state::FirstState;
+use crate::format::encoding::layout::Layout;
 use crate::format::encoding::unknown::Unknown;
-use crate::format::encoding::{self, forms, ordered};
+use crate::format::encoding::{self, forms};
 use crate::format::rows::collections::Header;
+use crate::format::rows::indexes::Fingerprint;
 use crate::format::rows::transactions::Values;
-use crate::indexes::VALUES_MAX;
+use crate::indexes::function::Function;
 use crate::reminders::Retry;
 use crate::server::{JsonCheck, Server, contain};
 use crate::turns::stored::Unsound;
@@ -47,16 +50,14 @@ use crate::turns::stored::Unsound;
 /// # let _: Kind<Session> = sessions;
 /// ```
 pub struct Kind<S: GenServer> {
-    begin: Box<dyn Fn(&str) -> S + Send + Sync>,
+    first_state: FirstState<S>,
     /// How states are read, by tag and version.
     readers: BTreeMap<(&'static str, u16), Reader<S>>,
-    indexes: Vec<(String, Index<S>)>,
+    indexes: Vec<(String, Function<S>)>,
     options: Options,
 }
 
 type Reader<S> = fn(&System, &Tagged) -> Result<(S, Ignored), String>;
-/// The ordered values that a state has in an index.
-type Index<S> = Box<dyn Fn(&S) -> Result<BTreeSet<Bytes>, String> + Send + Sync>;
 
 type CheckCast = dyn Fn(JsonRequest) -> BoxFuture<'static, Result<(), JsonFailure>> + Send + Sync;
 
@@ -74,7 +75,7 @@ pub(crate) struct Options {
     /// Deleting a key frees its idempotency keys.
     pub(crate) has_receipts_per_life: bool,
     build: Option<String>,
-    resources: Resources,
+    pub(crate) resources: Resources,
     check_cast: Option<Box<CheckCast>>,
 }
 
@@ -101,11 +102,11 @@ impl Options {
 impl<S: GenServer + Wire> Kind<S> {
     /// Servers that begin with the state that `begin` returns for their key.
     ///
-    /// A key is stored from its first change on, so reading a key does not create it. Until then `begin` may run again: set a
-    /// creation time or a random id in a handler.
+    /// A key is stored from its first change on, so reading a key does not create it. A state with a random id or the current time is
+    /// stored by the key's first message. To find that out, `begin` may run twice.
     pub fn new(begin: impl Fn(&str) -> S + Send + Sync + 'static) -> Self {
         Self {
-            begin: Box::new(begin),
+            first_state: FirstState::new(begin),
             readers: BTreeMap::from([((S::TAG, S::VERSION), decode::<S> as Reader<S>)]),
             indexes: Vec::new(),
             options: Options {
@@ -144,24 +145,33 @@ impl<S: GenServer + Wire> Kind<S> {
     /// The function returns the values under which a key is found: an `Option`, or up to 64. They sort as the keys of a
     /// [`Map`](crate::Map) do. The index changes in the same write as the state. If the function panics, the turn is rolled back.
     ///
-    /// A new index is built in the background, and so is one that a build without it has dropped. Each new leader compares an index
-    /// with the states, about 1,000 a second, and builds it again at the first difference. So a change of the function that affects
-    /// few keys shows only after a while. Give the index a new name if no query may see the old entries.
+    /// A new index is built in the background, and so is one that a build without it has dropped, or whose function has changed.
+    /// To find a change, each shard reads the kind's states once after a deploy. Queries wait meanwhile, and fail as
+    /// [`Error::IndexIncomplete`] at their timeout. A closure that captures values is checked like that by each process that leads.
     #[must_use]
-    pub fn index<I>(mut self, name: &str, values: impl Fn(&S) -> I + Send + Sync + 'static) -> Self
+    pub fn index<I>(self, name: &str, values: impl Fn(&S) -> I + Send + Sync + 'static) -> Self
     where
         I: IntoIterator<Item: Serialize>,
     {
-        let encoded = move |state: &S| {
-            let values = values(state).into_iter().take(VALUES_MAX + 1).map(|value| ordered::encode(&value));
-            match values.collect::<Result<Vec<_>, _>>()? {
-                values if values.len() > VALUES_MAX => {
-                    Err(format!("a state has more than {VALUES_MAX} values"))
-                }
-                values => Ok(values.into_iter().collect()),
-            }
-        };
-        self.indexes.push((name.to_owned(), Box::new(encoded)));
+        self.with_index(name, Function::new(values, None))
+    }
+
+    /// Like [`index`](Self::index), with a [revision](crate::names::Index::revision). **Change it whenever the function's results may change.**
+    #[must_use]
+    pub fn index_with_revision<I>(
+        self,
+        name: &str,
+        revision: &str,
+        values: impl Fn(&S) -> I + Send + Sync + 'static,
+    ) -> Self
+    where
+        I: IntoIterator<Item: Serialize>,
+    {
+        self.with_index(name, Function::new(values, Some(revision)))
+    }
+
+    pub(crate) fn with_index(mut self, name: &str, function: Function<S>) -> Self {
+        self.indexes.push((name.to_owned(), function));
         self
     }
 
@@ -303,7 +313,14 @@ impl<S: GenServer + Wire> Kind<S> {
 
 fn decode<T: Wire>(system: &System, stored: &Tagged) -> Result<(T, Ignored), String> {
     if encoding::is_named(stored) {
-        return system.scope(|| cbor::decode_grown(&stored.body)).map_err(|error| error.to_string());
+        let read = system.scope(|| {
+            let (state, ignored) = cbor::decode_grown(&stored.body)?;
+            in_state(None, true, || ignored.check_numbers(&state)).0.map(|()| (state, ignored))
+        });
+        return read.map_err(|error| error.to_string());
+    }
+    if let Some((layout, plain)) = Layout::detach(stored)? {
+        return Ok((layout.read(system, &plain.body)?, Ignored::default()));
     }
     let state =
         system.decode(&stored.body).map_err(|_| "it was stored without field names, in another layout")?;
@@ -363,7 +380,13 @@ pub(crate) trait AnyKind: Send + Sync {
     /// The names of its indexes.
     fn indexes(&self) -> Vec<&str>;
 
-    /// Prepares the server of a key, with its `init` staged.
+    /// `None` if it has no such index.
+    fn fingerprint(&self, index: &str) -> Option<Fingerprint>;
+
+    /// The values of a stored state in each of the [`indexes`](Self::indexes) whose function succeeds. `None` if it is unreadable.
+    fn index_values(&self, system: &System, stored: &Tagged) -> Option<Vec<Option<BTreeSet<Bytes>>>>;
+
+    /// Prepares the server of a key, with its `init` staged. A first state "lacks fields" if it may be another one next time.
     fn load(
         &self,
         system: &System,
@@ -402,6 +425,17 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
         self.indexes.iter().map(|(name, _)| name.as_str()).collect()
     }
 
+    fn fingerprint(&self, index: &str) -> Option<Fingerprint> {
+        let (_, function) = self.indexes.iter().find(|(name, _)| name == index)?;
+        let types = Vec::from_iter(self.readers.keys().copied().chain([(S::TAG, S::VERSION)]));
+        Some(function.fingerprint(self.options.build().as_deref(), &types))
+    }
+
+    fn index_values(&self, system: &System, stored: &Tagged) -> Option<Vec<Option<BTreeSet<Bytes>>>> {
+        let (state, _) = self.read(system, stored, None).ok()?;
+        Some(self.indexes.iter().map(|(_, function)| function.values(&state).ok()).collect())
+    }
+
     fn load(
         &self,
         system: &System,
@@ -418,7 +452,12 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
                 ));
                 Error::UnreadableState { tag, version }
             })?,
-            None => (contain(|| (self.begin)(key.name()))?, Ignored::default()),
+            None => {
+                let (state, varies) = contain(|| self.first_state.of(key.name()))?;
+                let mut ignored = Ignored::default();
+                ignored.lacks_fields = varies;
+                (state, ignored)
+            }
         };
         let server = Stepped::new(system, state, key.clone(), effects).map_err(Error::invalid)?;
         Ok((
@@ -434,9 +473,8 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 
     fn examine(&self, system: &System, stored: &Tagged) -> Result<(Values, Ignored), Unsound> {
         let (state, ignored) = self.read(system, stored, None).map_err(Unsound::Unreadable)?;
-        let values = |(name, index): &(String, Index<S>)| {
-            let values =
-                contain(|| index(&state)).unwrap_or_else(|_| Err("its function panicked".to_owned()));
+        let values = |(name, index): &(String, Function<S>)| {
+            let values = index.values(&state);
             Ok((name.clone(), values.map_err(|reason| Unsound::Index { name: name.clone(), reason })?))
         };
         Ok((self.indexes.iter().map(values).collect::<Result<_, _>>()?, ignored))

@@ -42,6 +42,7 @@ mod corpus;
 mod decoders;
 mod effects;
 mod error;
+mod first_state;
 mod format;
 mod indexes;
 mod kind;
@@ -82,6 +83,8 @@ pub use client::into_stream::Items;
 pub use client::query::Query;
 pub use client::registers::{Entries, Read, Registers, Write};
 pub use client::scan::Keys;
+#[doc(hidden)]
+pub use client::tool_query::{JsonBounds, ToolQuery};
 pub use client::transaction::{Refused, Transaction};
 pub use client::watch::{Change, Watch};
 #[doc(hidden)]

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use genserver::__private::SkippedData;
 use genserver::cbor::{self, Form, Transcoder};
+use genserver::signature::{Signature, Signatures};
 use genserver::{
     Callers, Exit, GenServer, JsonError, JsonFailure, JsonRequest, Outcome, Pid, Stepped, SteppedReply,
     System, Tagged, Wire,
@@ -15,6 +17,7 @@ use crate::collections::{Handle, Source, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
 use crate::format::encoding;
+use crate::format::signed::is_signed;
 
 /// The resource that [`Kind::check_json_casts`](crate::Kind::check_json_casts) sets.
 pub(crate) struct JsonCheck(pub(crate) Box<CheckJson>);
@@ -26,19 +29,28 @@ pub(crate) trait Server: Send {
         &mut self,
         callers: &Callers,
         message: &Tagged,
+        signatures: &Signatures,
         timeout: Duration,
     ) -> Result<SteppedReply, JsonError>;
     fn stage_cast(&mut self, message: &Tagged) -> Result<(), JsonError>;
+    /// Stages a cast that may come from a build with another type.
+    fn stage_signed_cast(&mut self, message: &Tagged, signature: &Signature) -> Result<(), JsonError>;
     fn pid(&self) -> &Pid;
     /// What the server reads from a message in JSON. `None` if it is not JSON, or cannot be read.
     fn translate(&self, message: &Tagged, is_cast: bool) -> Option<Tagged>;
-    /// Between two turns only.
-    fn check_cast(&mut self, message: &Tagged) -> Result<Tagged, JsonError>;
+    /// A cast in the server's own type, with its signature in that type. Between two turns only.
+    fn check_cast(
+        &mut self,
+        message: &Tagged,
+        signature: &Signature,
+    ) -> Result<(Tagged, Signature), JsonError>;
     fn poll_stage_own(&mut self, context: &mut Context<'_>) -> Poll<()>;
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<Outcome, Exit>>;
     fn has_background(&self) -> bool;
     /// In the turn of the last call.
     fn has_started_background(&self) -> bool;
+    /// Whether it may have changed in a way that its encoding does not show. `is_awaited`: something of its key's would end with it.
+    fn may_hide_change(&mut self, system: &System, is_awaited: bool) -> bool;
     /// Converts a message that the server handles as a cast.
     fn transcoder(&self, message: &Tagged) -> Option<Transcoder>;
     /// The state, in postcard if no form is given, and its collections. Between two turns only.
@@ -48,6 +60,10 @@ pub(crate) trait Server: Send {
         source: &Arc<Source>,
         form: Option<Form>,
     ) -> Result<(Tagged, Vec<Handle>), Error>;
+    /// Fails if this encoding of the state would be read with another variant. Between two turns only.
+    fn check_variants(&mut self, system: &System, body: &[u8]) -> Result<(), String>;
+    /// That of the state in postcard. Between two turns only.
+    fn signature(&mut self, system: &System) -> Result<Signature, Error>;
     /// The size of the state without field names, if it has such a form. Between two turns only.
     fn compact_bytes(&mut self, source: &Arc<Source>) -> Result<Option<usize>, Error>;
     /// Between two turns only.
@@ -59,13 +75,23 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         &mut self,
         callers: &Callers,
         message: &Tagged,
+        signatures: &Signatures,
         timeout: Duration,
     ) -> Result<SteppedReply, JsonError> {
-        self.stage_call_from(callers, message, timeout)
+        if is_signed(signatures) {
+            self.stage_signed_call(callers, message, signatures, timeout)
+        } else {
+            self.stage_call_from(callers, message, timeout)
+        }
     }
 
     fn stage_cast(&mut self, message: &Tagged) -> Result<(), JsonError> {
         self.stage_cast(message)
+    }
+
+    fn stage_signed_cast(&mut self, message: &Tagged, signature: &Signature) -> Result<(), JsonError> {
+        let (message, _) = self.check_signed_cast(message, signature)?;
+        self.stage_cast(&message)
     }
 
     fn pid(&self) -> &Pid {
@@ -76,15 +102,19 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         self.translate(message, is_cast).ok()?
     }
 
-    fn check_cast(&mut self, message: &Tagged) -> Result<Tagged, JsonError> {
-        let message = Self::check_cast(self, message)?;
+    fn check_cast(
+        &mut self,
+        message: &Tagged,
+        signature: &Signature,
+    ) -> Result<(Tagged, Signature), JsonError> {
+        let (message, signature) = self.check_signed_cast(message, signature)?;
         if message.is::<JsonRequest>()
             && let Some(JsonCheck(check)) = self.parts().and_then(|(_, cx)| cx.resource())
             && let Ok(request) = postcard::from_bytes(&message.body)
         {
             check(request).map_err(JsonError::Foreign)?;
         }
-        Ok(message)
+        Ok((message, signature))
     }
 
     fn poll_stage_own(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -101,6 +131,21 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
 
     fn has_started_background(&self) -> bool {
         self.has_started_background()
+    }
+
+    fn may_hide_change(&mut self, system: &System, is_awaited: bool) -> bool {
+        match S::SKIPPED_DATA {
+            SkippedData::None => false,
+            SkippedData::Some => true,
+            // Loading it again loses nothing, so that needs no evidence.
+            _ if !is_awaited && !self.expects_own_messages() => true,
+            declared => {
+                let (state, _) = self.parts().expect("no turn is running");
+                let outline = || cbor::outline_of::<S>(&cbor::encode_as(state, Form::Readable).ok()?);
+                let outline = contain(|| system.scope(|| in_state(None, true, outline).0)).ok().flatten();
+                outline.is_none_or(|outline| outline.shows_skipped_field(declared == SkippedData::Unknown))
+            }
+        }
     }
 
     fn transcoder(&self, message: &Tagged) -> Option<Transcoder> {
@@ -130,6 +175,19 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
             )));
         }
         Ok((Tagged { tag: S::TAG.to_owned(), version: S::VERSION, body }, handles))
+    }
+
+    fn check_variants(&mut self, system: &System, body: &[u8]) -> Result<(), String> {
+        let (state, _) = self.parts().expect("no turn is running");
+        let check = || system.scope(|| cbor::check_variants_in::<S>(state, body));
+        let checked = contain(|| in_state(None, true, check).0).map_err(|_| "decoding it panicked")?;
+        checked.map_err(|error| error.to_string())
+    }
+
+    fn signature(&mut self, system: &System) -> Result<Signature, Error> {
+        let (state, _) = self.parts().expect("no turn is running");
+        let encoded = contain(|| in_state(None, false, || system.encode_call_signed(state)).0)?;
+        encoded.map(|(_, signature)| signature).map_err(Error::rolled_back)
     }
 
     fn compact_bytes(&mut self, source: &Arc<Source>) -> Result<Option<usize>, Error> {

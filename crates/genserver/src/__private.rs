@@ -42,3 +42,16 @@ pub trait Unread<R> {
 }
 
 impl<R> Unread<R> for ReplyOf<R> {}
+
+/// Whether a type holds data that serde does not write. A kept `ReplyTo` or `Timer` is no data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SkippedData {
+    /// It has none at any depth.
+    None,
+    /// Only the types of its fields may have some.
+    NoneOfItsOwn,
+    /// It has such a field.
+    Some,
+    /// Its definition does not say.
+    Unknown,
+}

@@ -21,8 +21,8 @@ pub trait Request: Send + 'static {
 
     /// Lets the server read its reply back, and give it field names if it needs them. The macros write this method.
     ///
-    /// By hand, return `Some(ReadBack::default())`. Otherwise another node cannot read a reply that has a `Decimal`, a
-    /// `serde_json::Value`, a tagged or untagged enum, or a variant after a skipped one.
+    /// By hand, return `Some(ReadBack::default())`. Otherwise another node may be unable to read a reply that has a `Decimal`, a
+    /// `serde_json::Value`, or a tagged or untagged enum. A change of your own types in the reply is then noticed only after the handler has run.
     #[must_use]
     fn read_back() -> Option<ReadBack<Self::Reply>>
     where
@@ -35,8 +35,8 @@ pub trait Request: Send + 'static {
 /// A message that can cross the network, with its own tag and version.
 ///
 /// The tag and the version identify a message between nodes, never the path of its type, so types may be renamed and
-/// moved freely. Bodies are [postcard](https://postcard.jamesmunns.com), which carries no field names: **a struct that
-/// gains, loses or reorders a field is a new version** of its message. An enum may append variants. See
+/// moved freely. Bodies are [postcard](https://postcard.jamesmunns.com) with a [signature](crate::signature). A build with another
+/// type reads them by their names, or rejects them. A change that it would reject needs a new version. See
 /// [`Routes::upgrade`](crate::Routes::upgrade) for how a server accepts both versions.
 ///
 /// Any type that survives serde_json works. A value that postcard cannot carry, such as a `Decimal` or a tagged enum, is sent in
@@ -57,6 +57,10 @@ pub trait Wire: Serialize + DeserializeOwned + Send + 'static {
     /// Set by `#[clusterluck::server]`: the fields are these arguments of a method, so JSON may give them in several forms.
     #[doc(hidden)]
     const ARGUMENTS: Option<&'static [&'static str]> = None;
+
+    /// Set by `#[derive(Wire)]`.
+    #[doc(hidden)]
+    const SKIPPED_DATA: crate::__private::SkippedData = crate::__private::SkippedData::Unknown;
 }
 
 macro_rules! plain {

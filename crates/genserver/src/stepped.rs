@@ -25,9 +25,11 @@ use crate::process::{Options, Process};
 use crate::remote::body::{self, Held};
 use crate::remote::refusal;
 use crate::resources::Resources;
+use crate::routes::ReplyForm;
 use crate::runloop::contain;
 use crate::scope::{self, Scope};
 use crate::server::GenServer;
+use crate::signature::{self, Signature, Signatures};
 use crate::system::System;
 use crate::taken::Taken;
 
@@ -87,9 +89,16 @@ pub struct SteppedReply {
     call: netcore::Call,
     node: NodeId,
     is_result: bool,
+    signature: Signature,
 }
 
 impl SteppedReply {
+    /// The signature of the reply to a [signed call](Stepped::stage_signed_call), once it was ready. Empty for JSON.
+    #[must_use]
+    pub fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
     /// Whether the handler's reply has the type `Result`.
     #[must_use]
     pub fn is_result(&self) -> bool {
@@ -103,10 +112,13 @@ impl Future for SteppedReply {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         // A reply that exists must show, even if the task has used up its budget.
         let reply = Pin::new(&mut tokio::task::unconstrained(&mut self.call)).poll(context);
-        reply.map_err(|error| match error {
+        let reply = ready!(reply).map_err(|error| match error {
             netcore::CallError::Refused(refusal) => refusal::error(refusal, &self.node, ""),
             _ => CallError::Timeout { stage: Stage::Handling },
-        })
+        })?;
+        let (signature, body) = signature::reply::unframe(reply);
+        self.signature = signature;
+        Poll::Ready(Ok(body))
     }
 }
 
@@ -167,6 +179,15 @@ impl<S: GenServer> Stepped<S> {
         self.core.as_ref().is_some_and(|core| core.cx.has_background())
     }
 
+    /// Whether a message may reach it that its owner does not stage: one waits in its mailbox, or something holds its address.
+    #[must_use]
+    pub fn expects_own_messages(&self) -> bool {
+        // Its context holds the second reference.
+        let is_addressed = Arc::strong_count(&self.process) > 2;
+        let waiting = self.process.mailbox.depth(self.process.system.config().mailbox_messages);
+        self.has_background() || is_addressed || waiting > 0 || self.taken.is_ready(true)
+    }
+
     /// Whether it has started a timer, a task or a monitor since the last call was staged.
     #[must_use]
     pub fn has_started_background(&self) -> bool {
@@ -193,6 +214,32 @@ impl<S: GenServer> Stepped<S> {
         message: &Tagged,
         timeout: Duration,
     ) -> Result<SteppedReply, JsonError> {
+        self.stage(callers, message, None, timeout)
+    }
+
+    /// Like [`stage_call_from`](Self::stage_call_from), for a caller that may have other types. If they do not fit, no handler
+    /// runs, and the reply is [`CallError::Mismatch`].
+    ///
+    /// # Errors
+    ///
+    /// As for `stage_call`.
+    pub fn stage_signed_call(
+        &mut self,
+        callers: &Callers,
+        message: &Tagged,
+        signatures: &Signatures,
+        timeout: Duration,
+    ) -> Result<SteppedReply, JsonError> {
+        self.stage(callers, message, Some(signatures).filter(|_| signature::is_signed(&message.tag)), timeout)
+    }
+
+    fn stage(
+        &mut self,
+        callers: &Callers,
+        message: &Tagged,
+        signatures: Option<&Signatures>,
+        timeout: Duration,
+    ) -> Result<SteppedReply, JsonError> {
         let translated = self.translate(message, false)?;
         let Tagged { tag, version, body } = translated.as_ref().unwrap_or(message);
         let (letter, is_result) =
@@ -202,10 +249,18 @@ impl<S: GenServer> Stepped<S> {
         }
         let is_json = translated.is_some() && tag != JsonRequest::TAG;
         let call = netcore::Call::local(timeout, |responder| {
-            let body = Held::of(body, body);
-            self.turn = Turn::Staged(letter(&self.process, body, callers.chain(), responder, is_json));
+            let (body, form) = match signatures {
+                Some(signatures) => (Held::with(signatures, body), ReplyForm::Signed),
+                None => (Held::of(body, body), if is_json { ReplyForm::Json } else { ReplyForm::Plain }),
+            };
+            self.turn = Turn::Staged(letter(&self.process, body, callers.chain(), responder, form));
         });
-        Ok(SteppedReply { call, node: self.process.system.node().clone(), is_result })
+        Ok(SteppedReply {
+            call,
+            node: self.process.system.node().clone(),
+            is_result,
+            signature: Signature::default(),
+        })
     }
 
     /// Checks that the server can handle a cast, and returns it in the server's own type. It may be a [`JsonRequest`].
@@ -223,6 +278,29 @@ impl<S: GenServer> Stepped<S> {
             Ok(true) => Ok(message),
             _ => Err(undecodable(&message)),
         }
+    }
+
+    /// Like [`check_cast`](Self::check_cast), for a sender that may have another type. Also returns the signature in the server's.
+    ///
+    /// # Errors
+    ///
+    /// As for `check_cast`, and [`CallError::Mismatch`].
+    pub fn check_signed_cast(
+        &self,
+        message: &Tagged,
+        signature: &Signature,
+    ) -> Result<(Tagged, Signature), JsonError> {
+        let signature = if signature::is_signed(&message.tag) { signature.as_bytes() } else { &[] };
+        let message = self.translate(message, true)?.unwrap_or_else(|| message.clone());
+        let adapt = self
+            .process
+            .routes
+            .cast_adapter(&message.tag, message.version)
+            .ok_or_else(|| unsupported(&message))?;
+        let adapt = || adapt(&self.process.system, &message.body, signature);
+        let (body, signature) =
+            catch_unwind(AssertUnwindSafe(adapt)).map_err(|_| undecodable(&message))??;
+        Ok((Tagged { body, ..message }, signature))
     }
 
     /// Stages a cast.

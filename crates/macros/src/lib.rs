@@ -10,6 +10,7 @@
 mod hook;
 mod message;
 mod server;
+mod skipped;
 mod syntax;
 mod wire;
 

@@ -9,7 +9,7 @@ from clusterluck._durable import Missed, change
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT
 from clusterluck._reading import AsyncReader, StreamEvent
-from clusterluck._registers import Register, expected, register
+from clusterluck._registers import Register, dump, expected, must_read, remembered
 from clusterluck._transactions import RegisterParts, ServerParts
 
 T = TypeVar("T")
@@ -54,14 +54,14 @@ class DurableServer(Methods):
         timeout: float = TIMEOUT,
     ) -> Any:
         """Calls the server, and returns its reply. A cancelled call may still take effect, once."""
-        job = self._store.call(self._to, (message, _values.dump(value)), False, (idempotency_key, timeout))
+        job = self._store.call(self._to, (message, _values.dump_message(value)), False, (idempotency_key, timeout))
         return _values.answer(await self._wait(job.begin), reply)
 
     async def cast(
         self, message: str, value: object = None, *, idempotency_key: str | None = None, timeout: float = TIMEOUT
     ) -> None:
         """Sends a message that takes effect exactly once. It returns when the message is stored, before its turn."""
-        job = self._store.call(self._to, (message, _values.dump(value)), True, (idempotency_key, timeout))
+        job = self._store.call(self._to, (message, _values.dump_message(value)), True, (idempotency_key, timeout))
         await self._wait(job.begin)
 
 
@@ -167,7 +167,7 @@ class Registers(Generic[T]):
 
     async def get(self, key: str) -> Register[T]:
         """Reads a key. It sees every write that has returned before."""
-        return register(await self._wait(self._store.get(self._name, key).begin), self._of)
+        return remembered(self._name, await self._wait(self._store.get(self._name, key).begin), self._of)
 
     async def set(
         self,
@@ -181,11 +181,9 @@ class Registers(Generic[T]):
     ) -> int:
         """Sets a key, and returns its new version. Raises `Conflict` if a condition does not hold."""
         condition, options = expected(if_version, if_absent), (idempotency_key, timeout)
-        return int(
-            await self._wait(
-                self._store.put((self._name, key), _values.dump_as(value, self._of), condition, options).begin
-            )
-        )
+        version = (await self.get(key)).version if must_read(self._name, key, value, condition) else condition
+        text = dump(self._name, key, value, self._of, version)
+        return int(await self._wait(self._store.put((self._name, key), text, condition, options).begin))
 
     async def remove(
         self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT
@@ -199,7 +197,8 @@ class Registers(Generic[T]):
 
     def scan(self, prefix: str = "", *, after: str | None = None) -> AsyncIterator[Register[T]]:
         """The registers whose keys begin with `prefix`, in order."""
-        return _Items(self._wait, self._store.scan(self._name, prefix, after), lambda text: register(text, self._of))
+        cursor = self._store.scan(self._name, prefix, after)
+        return _Items(self._wait, cursor, lambda text: remembered(self._name, text, self._of))
 
     async def watch(self, prefix: str = "") -> AsyncIterator[Register[T] | Missed]:
         """Starts a watch, and returns every later change. Cancelling a wait for the next change loses none."""

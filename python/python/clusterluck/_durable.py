@@ -9,7 +9,7 @@ from clusterluck._collections import bounds
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT, Base
 from clusterluck._reading import Reader, StreamEvent
-from clusterluck._registers import Register, expected, register
+from clusterluck._registers import Register, dump, expected, must_read, register, remembered
 from clusterluck._threads import this_thread
 from clusterluck._transactions import RegisterParts, ServerParts
 
@@ -61,14 +61,18 @@ class DurableServer(Methods):
         The call is retried until `timeout`, and takes effect at most once. All calls with one `idempotency_key` take
         effect once together for at least a day, and get the first reply. Raises `CallFailed`.
         """
-        job = self._caller._store.call(self._to, (message, _values.dump(value)), False, (idempotency_key, timeout))
+        job = self._caller._store.call(
+            self._to, (message, _values.dump_message(value)), False, (idempotency_key, timeout)
+        )
         return _values.answer(run(job), reply)
 
     def cast(
         self, message: str, value: object = None, *, idempotency_key: str | None = None, timeout: float = TIMEOUT
     ) -> None:
         """Sends a message that takes effect exactly once. It returns when the message is stored, before its turn."""
-        run(self._caller._store.call(self._to, (message, _values.dump(value)), True, (idempotency_key, timeout)))
+        run(
+            self._caller._store.call(self._to, (message, _values.dump_message(value)), True, (idempotency_key, timeout))
+        )
 
 
 class Durable(Kind[DurableServer]):
@@ -188,7 +192,7 @@ class Registers(Generic[T]):
 
     def get(self, key: str) -> Register[T]:
         """Reads a key. It sees every write that has returned before. Raises `CallFailed`, as all methods do."""
-        return register(run(self._caller._store.get(self._name, key)), self._of)
+        return remembered(self._name, run(self._caller._store.get(self._name, key)), self._of)
 
     def set(
         self,
@@ -202,9 +206,9 @@ class Registers(Generic[T]):
     ) -> int:
         """Sets a key, and returns its new version. Raises `Conflict` if a condition does not hold."""
         condition, options = expected(if_version, if_absent), (idempotency_key, timeout)
-        return int(
-            run(self._caller._store.put((self._name, key), _values.dump_as(value, self._of), condition, options))
-        )
+        version = self.get(key).version if must_read(self._name, key, value, condition) else condition
+        text = dump(self._name, key, value, self._of, version)
+        return int(run(self._caller._store.put((self._name, key), text, condition, options)))
 
     def remove(
         self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT
@@ -218,9 +222,8 @@ class Registers(Generic[T]):
 
     def scan(self, prefix: str = "", *, after: str | None = None) -> Iterator[Register[T]]:
         """The registers whose keys begin with `prefix`, in order. They are read in pages, and are not one snapshot."""
-        return _Items(
-            self._caller, self._caller._store.scan(self._name, prefix, after), lambda text: register(text, self._of)
-        )
+        cursor = self._caller._store.scan(self._name, prefix, after)
+        return _Items(self._caller, cursor, lambda text: remembered(self._name, text, self._of))
 
     def watch(self, prefix: str = "") -> Iterator[Register[T] | Missed]:
         """Every later change of the keys that begin with `prefix`. The watch ends when it is garbage-collected."""

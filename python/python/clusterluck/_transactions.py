@@ -9,7 +9,7 @@ from clusterluck import _native, _values
 from clusterluck._errors import CallFailed, Refused
 from clusterluck._keys import Methods
 from clusterluck._quoting import shorten
-from clusterluck._registers import expected, register
+from clusterluck._registers import dump, expected, remembered
 
 T = TypeVar("T")
 
@@ -34,11 +34,11 @@ class ServerParts(Methods):
 
     def call(self, message: str, value: object = None, *, reply: Any = Any) -> Part:
         """A call. Its result is the reply, as the type `reply`."""
-        return Part("call", self._to, lambda text: _values.load(text, reply), message, _values.dump(value))
+        return Part("call", self._to, lambda text: _values.load(text, reply), message, _values.dump_message(value))
 
     def cast(self, message: str, value: object = None) -> Part:
         """A cast, whose turn runs in the transaction. Its result is `None`."""
-        return Part("cast", self._to, _values.load, message, _values.dump(value))
+        return Part("cast", self._to, _values.load, message, _values.dump_message(value))
 
 
 class RegisterParts(Generic[T]):
@@ -49,11 +49,11 @@ class RegisterParts(Generic[T]):
 
     def get(self) -> Part:
         """A read. Its result is a `Register`."""
-        return Part("get", self._to, lambda text: register(text, self._of))
+        return Part("get", self._to, lambda text: remembered(self._to[0], text, self._of))
 
     def set(self, value: T, *, if_version: int | None = None, if_absent: bool = False) -> Part:
         """A write. Its result is the new version."""
-        text = _values.dump_as(value, self._of)
+        text = dump(*self._to, value, self._of, if_version)
         return Part("put", self._to, int, _text=text, _expected=expected(if_version, if_absent))
 
     def remove(self, *, if_version: int | None = None) -> Part:

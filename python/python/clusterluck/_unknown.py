@@ -2,7 +2,9 @@
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator
+from enum import Enum
 from typing import Any
+from uuid import UUID
 
 from clusterluck import _models, _types, _values
 from clusterluck._errors import Error
@@ -12,7 +14,7 @@ Path = tuple[str | int, ...]
 
 
 class Unknown:
-    """The unknown fields of one stored value. They stay with their object, or pass to the object that replaces it."""
+    """The unknown fields of one stored value. They stay with their object, or pass to a changed copy of it."""
 
     def __init__(self) -> None:
         self._fields: _models.UnknownFields = {}
@@ -45,13 +47,37 @@ class Unknown:
             if place is not None:
                 yield removed.pop(path), added.pop(place)
         if len(removed) == 1 and removed.keys() == added.keys():
-            yield removed.popitem()[1], added.popitem()[1]
+            (path,) = removed
+            unknown = self._fields[id(removed[path])][1] if id(removed[path]) in self._fields else {}
+            if all(each is None for each in unknown.values()) or _is_copy(removed[path], added[path], path):
+                yield removed.pop(path), added.pop(path)
         for old in removed.values():
             if added and id(old) in self._fields:
                 raise Error(
                     f"a stored {type(old).__name__} has the field `{next(iter(self._fields[id(old)][1]))}`, which this "
-                    "program lacks, and it is unclear which new element keeps it: deploy the class that has the field"
+                    "program lacks, and it is unclear which new object keeps it: deploy the class that has the field"
                 )
+
+
+def _is_copy(old: object, new: object, path: Path) -> bool:
+    """Whether nothing suggests that `new` stands for something else. The rules are those for structs in Rust."""
+    fields = {name: getattr(old, name) for name in _types.field_names(type(old)) or ()}
+    kept = {name: value for name, value in fields.items() if value == getattr(new, name)}
+    if fields.get("id") is not None:
+        return "id" in kept
+    if any(_may_name(name, value) for name, value in fields.items() if name not in kept):
+        return not path and any(value and not isinstance(value, bool | Enum) for value in kept.values())
+    if path and isinstance(path[-1], int):
+        first = next(iter(fields), "")
+        is_renumbered = type(fields.get(first)) is int and first not in kept
+        return any(_may_name(*field) for field in kept.items()) if is_renumbered else bool(kept)
+    return bool(kept) or len(fields) == 1 or any(type(value) is not int for value in fields.values())
+
+
+def _may_name(name: str, value: object) -> bool:
+    """Whether a field may say which thing its object is."""
+    is_text = isinstance(value, str | bytes | UUID) and not isinstance(value, Enum)
+    return (is_text or name.endswith("_id")) and bool(value)
 
 
 def _missing(objects: dict[Path, Any], among: dict[Path, Any]) -> defaultdict[object, dict[Path, Any]]:

@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use genserver::signature::{Signature, Signatures};
 use genserver::{
     GenServer, HandleCall, HandleCast, JsonCast, JsonFailure, JsonRequest, Request, System, Tagged, Wire,
 };
@@ -169,7 +170,7 @@ impl<S> Durable<S> {
 
 /// The durable server of one key. It can be sent in messages, and kept in a state.
 pub struct DurableAddr<S> {
-    client: Arc<Client>,
+    pub(super) client: Arc<Client>,
     key: Result<Key, Error>,
     pub(crate) declared: DeclaredTag,
     server: PhantomData<fn(S)>,
@@ -182,9 +183,9 @@ impl<S: GenServer> DurableAddr<S> {
         S: HandleCall<M>,
         M: Request<Reply: Serialize + DeserializeOwned> + Wire,
     {
-        self.prepare(message, Some(Refusals::of::<M::Reply>), |system, reply| {
-            system.decode_reply::<M>(reply).map_err(|_| Error::UnreadableReply)
-        })
+        let mut call = self.prepare_signed(message, Some(Refusals::of::<M::Reply>), decode_reply);
+        call.signatures.reply = Signature::of_type::<M::Reply>();
+        call
     }
 
     /// Sends a message that takes effect exactly once. It succeeds when the message is on a quorum of disks, before its turn.
@@ -193,21 +194,21 @@ impl<S: GenServer> DurableAddr<S> {
     where
         S: HandleCast<M>,
     {
-        self.prepare(message, None, |_, _| Ok(()))
+        self.prepare_signed(message, None, |_, _, _| Ok(()))
     }
 }
 
 impl<S> DurableAddr<S> {
     /// Like [`call`](Self::call), with a message and a reply in JSON. The leader needs the feature `json` of `genserver`.
     pub fn call_json(&self, message: JsonRequest) -> DurableCall<Result<String, JsonFailure>> {
-        self.prepare(message, Some(|| Refusals::Json), |system, reply| {
+        self.prepare(message, Some(|| Refusals::Json), |system, reply, _| {
             system.decode_reply::<JsonRequest>(reply).map_err(|_| Error::UnreadableReply)
         })
     }
 
     /// Like [`cast`](Self::cast), with a message in JSON.
     pub fn cast_json(&self, JsonCast(message): JsonCast) -> DurableCall<()> {
-        self.prepare(message, None, |_, _| Ok(()))
+        self.prepare(message, None, |_, _, _| Ok(()))
     }
 
     /// The key's stored state, reminders and waiting messages, for an operator. No handler runs.
@@ -233,7 +234,7 @@ impl<S> DurableAddr<S> {
     /// It ends a running retry of such an item. Behind any other turn that hangs it fails as [`Error::Unavailable`]: see
     /// [`Durable::end_turn`].
     pub fn discard_failing(&self) -> DurableCall<u64> {
-        self.prepare(Discard, Some(|| Refusals::None), |_, reply| {
+        self.prepare(Discard, Some(|| Refusals::None), |_, reply, _| {
             postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
         })
     }
@@ -243,7 +244,7 @@ impl<S> DurableAddr<S> {
     ///
     /// It waits until the key's inbox is empty. A later message begins the key again. Events that it has emitted stay in their streams.
     pub fn delete(&self) -> DurableCall<bool> {
-        self.prepare(Delete, Some(|| Refusals::None), |_, reply| {
+        self.prepare(Delete, Some(|| Refusals::None), |_, reply, _| {
             postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
         })
     }
@@ -258,8 +259,17 @@ impl<S> DurableAddr<S> {
         self.key.clone()
     }
 
-    /// `refusals` is `None` for a cast.
+    /// For a message of this crate, which is the same in all builds. `refusals` is `None` for a cast.
     pub(crate) fn prepare<M: Wire, R>(
+        &self,
+        message: M,
+        refusals: Option<fn() -> Refusals>,
+        decode: Decode<R>,
+    ) -> DurableCall<R> {
+        DurableCall { signatures: Signatures::default(), ..self.prepare_signed(message, refusals, decode) }
+    }
+
+    fn prepare_signed<M: Wire, R>(
         &self,
         message: M,
         refusals: Option<fn() -> Refusals>,
@@ -268,10 +278,14 @@ impl<S> DurableAddr<S> {
         let encoded = move |key| {
             Ok((key, encode(&self.client.system, &message, refusals.is_none()).map_err(Error::invalid)?))
         };
-        let (client, message) = (Arc::clone(&self.client), self.parsed().and_then(encoded));
+        let (message, signature) = match self.parsed().and_then(encoded) {
+            Ok((key, (message, signature))) => (Ok((key, message)), signature),
+            Err(error) => (Err(error), Signature::default()),
+        };
         DurableCall {
-            client,
+            client: Arc::clone(&self.client),
             message,
+            signatures: Signatures { message: signature, reply: Signature::default() },
             older: None,
             refusals,
             idempotency_key: None,
@@ -284,13 +298,28 @@ impl<S> DurableAddr<S> {
 }
 
 /// A cast is stored, so its depth is checked.
-fn encode<M: Wire>(system: &System, message: &M, is_cast: bool) -> Result<Tagged, String> {
+fn encode<M: Wire>(system: &System, message: &M, is_cast: bool) -> Result<(Tagged, Signature), String> {
     if is_cast {
         encoding::encode(message)?;
     }
-    let body =
-        system.encode_call(message).map_err(|error| format!("`{}` cannot be encoded: {error}", M::TAG))?;
-    Ok(Tagged { tag: M::TAG.to_owned(), version: M::VERSION, body })
+    let (body, signature) = system
+        .encode_call_signed(message)
+        .map_err(|error| format!("`{}` cannot be encoded: {error}", M::TAG))?;
+    Ok((Tagged { tag: M::TAG.to_owned(), version: M::VERSION, body }, signature))
+}
+
+fn decode_reply<R: Serialize + DeserializeOwned + 'static>(
+    system: &System,
+    reply: &Bytes,
+    signature: &Signature,
+) -> Result<R, Error> {
+    system.decode_signed_reply(reply, signature).map_err(|mismatch| {
+        if signature.is_empty() || signature.has_layout_of(&Signature::of_type::<R>()) {
+            Error::UnreadableReply
+        } else {
+            Error::ReplyMismatch { reason: mismatch.to_string() }
+        }
+    })
 }
 
 impl<S> Serialize for DurableAddr<S> {

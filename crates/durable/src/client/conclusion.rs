@@ -11,7 +11,7 @@ use crate::format::wire::Part;
 
 /// The call by which a server [concludes](crate::Transaction::concluded_by) a transaction. With the reply `Err` nothing commits.
 ///
-/// A server that rejects it without changing anything stays in memory, with its tasks.
+/// A server that rejects it without changing anything stays in memory, with its tasks. One that a constant declares is treated as after any `Err`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Conclusion {
     ticket: u64,

@@ -17,12 +17,12 @@ mod methods;
 pub(crate) mod query;
 pub(crate) mod registers;
 pub(crate) mod scan;
+pub(crate) mod tool_query;
 pub(crate) mod transaction;
 mod version;
 pub(crate) mod watch;
 pub(crate) mod work;
 
-use std::any::type_name;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::pin;
@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use genserver::signature::Signatures;
 use genserver::{Callers, System, Tagged, trace};
 use keyed::{Key, Owners};
 use netkernel::host::Limit;
@@ -46,10 +47,11 @@ use self::work::InFlight;
 use crate::client::transaction::lock_order;
 use crate::error::Error;
 use crate::format::backup::NEWEST_FORMAT;
-use crate::format::encoding::{READABLE_VERSION, unsorted};
-use crate::format::registers::without_names;
+use crate::format::encoding::READABLE_VERSION;
+use crate::format::registers::{KEEP_VERSION, without_keep, without_names};
+use crate::format::rows::indexes::Fingerprint;
 use crate::format::rows::turns::SlotCall;
-use crate::format::wire::{Call, Identity, Operation, Part, TURN_BYTES_MAX};
+use crate::format::wire::{Call, Identity, Operation, Part, TURN_BYTES_MAX, Table};
 use crate::sync::locked;
 
 /// What all callers of one process share.
@@ -63,16 +65,23 @@ pub(crate) struct Client {
     pub(crate) work: Arc<InFlight>,
     /// On a member. It has no strong reference, because the host owns callers.
     pub(crate) host: OnceLock<Weak<Host>>,
+    /// The functions of this node's indexes, by kind and name.
+    pub(crate) indexes: Mutex<BTreeMap<(String, String), Fingerprint>>,
+    /// On a member.
+    pub(crate) resources: OnceLock<ResourcesOfKind>,
     /// The types of keys that this process has read in a wrong order, each with the wrapper that it lacks.
     pub(crate) unsorted: Mutex<BTreeMap<&'static str, &'static str>>,
 }
+
+type ResourcesOfKind = Box<dyn Fn(&str) -> Option<genserver::Resources> + Send + Sync>;
 
 /// A message to a key.
 pub(crate) struct Request {
     pub(crate) key: Key,
     pub(crate) message: Tagged,
+    pub(crate) signatures: Signatures,
     /// The same for a store below version 3.
-    pub(crate) older: Option<Tagged>,
+    pub(crate) older: Option<Box<(Tagged, Signatures)>>,
     pub(crate) is_cast: bool,
     pub(crate) idempotency_key: Option<String>,
     pub(crate) callers: Callers,
@@ -127,6 +136,8 @@ impl Client {
             version: Mutex::default(),
             work: Arc::default(),
             host: OnceLock::new(),
+            indexes: Mutex::default(),
+            resources: OnceLock::new(),
             unsorted: Mutex::default(),
         });
         // With a second client on one system, addresses in messages belong to the first.
@@ -143,13 +154,11 @@ impl Client {
         system.host::<Weak<Self>>()?.upgrade()
     }
 
-    /// Reports once that keys like this stored one do not sort as their values do.
-    pub(crate) fn check_order<K: DeserializeOwned>(&self, key: &[u8]) {
-        if let Some(wrapper) = self.system.scope(|| unsorted::missing_wrapper::<K>(key))
-            && locked(&self.unsorted).insert(type_name::<K>(), wrapper).is_none()
-        {
+    /// Reports once that keys of a type had to be sorted in memory.
+    pub(crate) fn report_unsorted(&self, key_type: &'static str, wrapper: &'static str) {
+        if locked(&self.unsorted).insert(key_type, wrapper).is_none() {
             tracing::warn!(
-                key_type = type_name::<K>(),
+                key_type,
                 wrapper,
                 "the keys of a map or an index do not sort as their values do: wrap them"
             );
@@ -168,10 +177,19 @@ impl Client {
     }
 
     async fn call_once(&self, request: Request, deadline: Instant) -> Result<Bytes, Error> {
-        let Request { key, mut message, older, is_cast, idempotency_key, callers, declared } = request;
-        let mut older = older.or_else(|| without_names(&message));
-        if older.is_some() && !Box::pin(self.has_version(READABLE_VERSION, &key, deadline)).await? {
-            message = older.take().unwrap_or(message);
+        let Request { key, mut message, mut signatures, older, is_cast, idempotency_key, callers, declared } =
+            request;
+        if let Some(earlier) = without_keep(&message)
+            && !Box::pin(self.has_version(KEEP_VERSION, &key, deadline)).await?
+        {
+            message = earlier;
+        }
+        let mut older = older.or_else(|| Some(Box::new((without_names(&message)?, signatures.clone()))));
+        if older.is_some()
+            && !Box::pin(self.has_version(READABLE_VERSION, &key, deadline)).await?
+            && let Some(older) = older.take()
+        {
+            (message, signatures) = *older;
         }
         loop {
             if message.body.len() > TURN_BYTES_MAX {
@@ -181,10 +199,10 @@ impl Client {
                 Operation::Call(Call { key: key.clone(), message: message.clone(), is_cast, identity })
             };
             let (identity, declared) = ((idempotency_key.as_deref(), &callers), [declared]);
-            let sent =
-                trace::capture().run(self.send_once(&key, operation, identity, &declared, deadline)).await;
+            let types = (&declared[..], std::slice::from_ref(&signatures));
+            let sent = trace::capture().run(self.send_once(&key, operation, identity, types, deadline)).await;
             match older.take() {
-                Some(older) if sent == Err(Error::IdempotencyKeyReused) => message = older,
+                Some(older) if sent == Err(Error::IdempotencyKeyReused) => (message, signatures) = *older,
                 _ => return sent,
             }
         }
@@ -195,13 +213,13 @@ impl Client {
     pub(crate) async fn repair(&self, key: &Key, message: Tagged) -> Result<Bytes, Error> {
         let call = |identity| Call { key: key.clone(), message: message.clone(), is_cast: false, identity };
         let operation = |identity| Operation::Call(call(identity));
-        self.send_once(key, operation, (None, &Callers::default()), &[None], self.deadline(None)).await
+        self.send_once(key, operation, (None, &Callers::default()), (&[None], &[]), self.deadline(None)).await
     }
 
     /// Sends a transaction to its home, so that it takes effect at most once.
     pub(crate) async fn transact(
         &self,
-        Parts { mut parts, declared }: Parts,
+        Parts { mut parts, declared, signatures }: Parts,
         idempotency_key: Option<String>,
         callers: Callers,
         deadline: Instant,
@@ -211,11 +229,18 @@ impl Client {
             let fits = parts.iter().map(|part| part.message.body.len()).sum::<usize>() <= TURN_BYTES_MAX / 2;
             if !fits || !Box::pin(self.has_version(READABLE_VERSION, last, deadline)).await? {
                 parts = parts.iter().map(Part::without_names).collect();
+            } else if !Box::pin(self.has_version(KEEP_VERSION, last, deadline)).await? {
+                parts = parts.into_iter().map(Part::without_keep).collect();
             }
         }
         let operation = |identity| Operation::Transact { parts: parts.clone(), identity };
-        let sent =
-            self.send_once(last, operation, (idempotency_key.as_deref(), &callers), &declared, deadline);
+        let sent = self.send_once(
+            last,
+            operation,
+            (idempotency_key.as_deref(), &callers),
+            (&declared, &signatures),
+            deadline,
+        );
         let sent = async { trace::capture().run(sent).await };
         let sent = pin!(trace::span(trace::capture(), "transaction", last.as_str(), sent));
         self.operations.measure("transaction", Error::name, sent).await
@@ -227,7 +252,7 @@ impl Client {
         key: &Key,
         operation: impl Fn(Identity) -> Operation + Sync,
         (idempotency_key, callers): (Option<&str>, &Callers),
-        declared: &[DeclaredTag],
+        (declared, signatures): (&[DeclaredTag], &[Signatures]),
         deadline: Instant,
     ) -> Result<Bytes, Error> {
         if let Some(bytes) = idempotency_key.map(str::len).filter(|bytes| !(1..=255).contains(bytes)) {
@@ -242,7 +267,7 @@ impl Client {
                 Some(name) => Identity::Named(name.to_owned()),
                 None => Identity::Slot { slot: slot.id, number: slot.number, is_retry },
             };
-            (operation(identity), callers, declared, in_slot)
+            (operation(identity), callers, declared, in_slot, signatures)
         };
         let sent = loop {
             let store = self.store(deadline).await?;
@@ -284,7 +309,13 @@ impl Client {
     ) -> Result<Bytes, Error> {
         let (to, router, deadline) = (to.into(), &self.router, deadline.into_std());
         let sent = pin!(async {
-            let trailer = matches!(operation, Operation::Backup(..)).then_some(NEWEST_FORMAT);
+            let trailer = match operation {
+                Operation::Backup(..) => Some(u64::from(NEWEST_FORMAT)),
+                Operation::Page { table: Table::Index { kind, name }, .. } => {
+                    self.fingerprint(kind, name).map(|fingerprint| fingerprint.0)
+                }
+                _ => None,
+            };
             let operation = |_| (operation, trailer);
             let sent = match to {
                 Target::Number(store, shard) => router.send(store, shard, &operation, deadline).await,
@@ -382,6 +413,11 @@ impl Client {
     /// The store that the cluster has, as soon as a member knows it.
     pub(crate) async fn store(&self, deadline: Instant) -> Result<StoreInfo, Error> {
         Ok(self.router.store(deadline.into_std()).await?)
+    }
+
+    /// That of an index's function, if this is a node that has one.
+    fn fingerprint(&self, kind: &str, index: &str) -> Option<Fingerprint> {
+        locked(&self.indexes).get(&(kind.to_owned(), index.to_owned())).copied()
     }
 
     fn slot(&self) -> Slot<'_> {

@@ -7,7 +7,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use genserver::cbor::outline::Outline;
+use genserver::cbor::{self, Form};
 use genserver::{System, Tagged, Wire};
+use tokio::time::Instant;
 
 use super::watch::Watch;
 use crate::client::Client;
@@ -15,8 +19,10 @@ use crate::client::address::{Durable, DurableAddr};
 use crate::client::call::DurableCall;
 use crate::client::scan::Scan;
 use crate::error::Error;
+use crate::format::encoding::identity::Place;
+use crate::format::encoding::{defaults, forms};
 use crate::format::refusals::Refusals;
-use crate::format::registers::{Get, KIND_PREFIX, Put, Register};
+use crate::format::registers::{Get, KIND_PREFIX, Keep, Put, Register};
 use crate::format::rows::Expiring;
 use crate::version::Version;
 
@@ -59,6 +65,23 @@ impl<T: Wire> Read<T> {
         Ok(Self { value: value.map(decode).transpose()?, version })
     }
 
+    /// Like [`of`](Self::of), with the write that stores its defaults if they may be other ones next time.
+    fn settled(system: &System, register: Register) -> Result<(Self, Option<Put>), Error> {
+        let (stored, version) = (register.clone(), register.version);
+        let read = Self::of(system, register)?;
+        let settle = |(named, value): (&[u8], &T)| {
+            let (_, ignored) = cbor::decode::<T>(named).ok()?;
+            defaults::may_vary(named, value, &ignored)
+                .then(|| forms::replace_at(Place::Unchanged, named, value, Form::Readable))
+        };
+        let Some(named) = system.scope(|| stored.named().zip(read.value()).and_then(settle)) else {
+            return Ok((read, None));
+        };
+        let mut put = Put { value: stored.value, expected: Some(version), ..Put::default() };
+        put.set_named(named.map_err(Error::rolled_back)?);
+        Ok((read, Some(put)))
+    }
+
     /// Decodes a row, or its absence.
     pub(crate) fn of_row(system: &System, row: Option<&[u8]>) -> Result<Self, Error> {
         let decode = |row| postcard::from_bytes(&postcard::from_bytes::<Expiring<Tagged>>(row)?.value.body);
@@ -77,33 +100,60 @@ impl<T: Wire> Registers<T> {
 
     /// Reads a key. It sees every write that has returned before.
     ///
+    /// If the value lacks a field with a random default, this stores that default. The key then has a new version.
+    ///
     /// # Errors
     ///
     /// [`Error::Unavailable`], or [`Error::UnreadableState`] if the value is of another type.
     pub async fn get(&self, key: &str) -> Result<Read<T>, Error> {
-        self.read(key).await
+        let (client, to) = (self.servers.parts().0, self.servers.key(key));
+        let deadline = client.deadline(None);
+        loop {
+            let register = read_untyped(&to, deadline).await?;
+            let (read, settling) = Read::settled(&client.system, register)?;
+            let Some(put) = settling else { return Ok(read) };
+            match prepare(&to, put).timeout(left(deadline)).await {
+                Ok(Ok(version)) => return Ok(Read { version, ..read }),
+                Ok(Err(_)) => {}
+                Err(error) if error == Error::read_only() => return Ok(read),
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Like [`get`](Self::get), as a call that can be part of a [transaction](crate::Caller::atomically).
     pub fn read(&self, key: &str) -> DurableCall<Read<T>> {
-        self.servers.key(key).prepare(Get, Some(|| Refusals::None), |system, reply| {
+        self.servers.key(key).prepare(Get, Some(|| Refusals::None), |system, reply, _| {
             Read::of(system, postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)?)
         })
     }
 
     /// Sets a key. Awaited, it returns the new version.
+    ///
+    /// Stored fields that `T` lacks are kept. If they may belong to a struct that this value replaces, the error is [`Error::RolledBack`].
     #[expect(
         clippy::needless_pass_by_value,
         reason = "as `Table::set` takes it, so that `\"text\".into()` works"
     )]
     pub fn set(&self, key: &str, value: T) -> Write {
-        let put = Put::of(&self.servers.parts().0.system, &value).map_err(Error::invalid);
-        Write { to: self.servers.key(key), put, idempotency_key: None, timeout: None }
+        let client = self.servers.parts().0;
+        let (put, outline) = match Put::outlined(&client.system, &value) {
+            Ok((put, outline)) => (Ok(put), outline),
+            Err(reason) => (Err(Error::invalid(reason)), None),
+        };
+        let typed = outline.map(|outline| Typed { outline, merge: merge::<T> });
+        Write { put, typed, ..self.remove(key) }
     }
 
     /// Removes a key. Awaited, it returns [`Version::ABSENT`].
     pub fn remove(&self, key: &str) -> Write {
-        Write { to: self.servers.key(key), put: Ok(Put::default()), idempotency_key: None, timeout: None }
+        Write {
+            to: self.servers.key(key),
+            put: Ok(Put::default()),
+            typed: None,
+            idempotency_key: None,
+            timeout: None,
+        }
     }
 
     /// The keys that begin with `prefix` and their values, in key order. They are read in pages, and are not one snapshot.
@@ -131,9 +181,19 @@ impl<T: Wire> Registers<T> {
 pub struct Write {
     to: DurableAddr<Register>,
     put: Result<Put, Error>,
+    typed: Option<Typed>,
     idempotency_key: Option<String>,
     timeout: Option<Duration>,
 }
+
+/// What a write knows about the type of a value that may have fields.
+#[derive(Debug)]
+struct Typed {
+    outline: Outline,
+    merge: Merge,
+}
+
+type Merge = fn(&System, &Register, &Put) -> Result<Option<Bytes>, String>;
 
 impl Write {
     /// Writes only if the key still has this version. Otherwise the error is [`Error::Conflict`].
@@ -161,12 +221,68 @@ impl Write {
 
     /// Its reply is the new version, or the one that was not expected.
     pub(crate) fn call(&self) -> Result<DurableCall<Result<Version, Version>>, Error> {
-        let call = self.to.prepare(self.put.clone()?, Some(|| Refusals::Result), |_, reply| {
-            postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
-        });
-        let call = self.idempotency_key.iter().fold(call, DurableCall::idempotency_key);
+        let call = self.call_with(self.typed.as_ref().map(|typed| Keep::ByOutline(typed.outline.clone())))?;
         Ok(self.timeout.into_iter().fold(call, DurableCall::timeout))
     }
+
+    fn call_with(&self, keep: Option<Keep>) -> Result<DurableCall<Result<Version, Version>>, Error> {
+        let call = prepare(&self.to, self.put.clone()?.keeping(keep));
+        Ok(self.idempotency_key.iter().fold(call, DurableCall::idempotency_key))
+    }
+
+    async fn send(mut self) -> Result<Version, Error> {
+        let Some(Typed { outline, merge }) = self.typed.take() else {
+            return self.call()?.await?.map_err(|current| Error::Conflict { current });
+        };
+        let (put, client) = (self.put.as_ref().map_err(Error::clone)?, &self.to.client);
+        let deadline = client.deadline(self.timeout);
+        let mut keep = Keep::OrAsk(outline);
+        loop {
+            match self.call_with(Some(keep))?.timeout(left(deadline)).await? {
+                Ok(version) => return Ok(version),
+                Err(current) if put.expected.is_some_and(|expected| expected != current) => {
+                    return Err(Error::Conflict { current });
+                }
+                Err(_) => {}
+            }
+            let register = read_untyped(&self.to, deadline).await?;
+            let merged = client.system.scope(|| merge(&client.system, &register, put));
+            keep = Keep::Merged(register.version, merged.map_err(Error::rolled_back)?);
+        }
+    }
+}
+
+/// The new value with the stored fields that a `T` lacks. `None` if there are none, or if the stored value is no `T`.
+fn merge<T: Wire>(system: &System, register: &Register, put: &Put) -> Result<Option<Bytes>, String> {
+    let has_unknown = |old: &&[u8]| cbor::decode::<T>(old).is_ok_and(|(_, ignored)| !ignored.is_empty());
+    let Some(old) = register.named().filter(has_unknown) else { return Ok(None) };
+    let new: T = put
+        .value
+        .as_ref()
+        .and_then(|value| put.names.read(system, value))
+        .ok_or("the value does not read back")?;
+    let merged = forms::replace_at(Place::Value, old, &new, Form::Readable)?;
+    Ok((merged != forms::write(&new, Form::Readable)?).then_some(merged))
+}
+
+fn prepare(to: &DurableAddr<Register>, put: Put) -> DurableCall<Result<Version, Version>> {
+    let signature = put.signature.clone();
+    let mut call = to.prepare(put, Some(|| Refusals::Result), |_, reply, _| {
+        postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
+    });
+    call.signatures.message = signature;
+    call
+}
+
+fn read_untyped(from: &DurableAddr<Register>, deadline: Instant) -> DurableCall<Register> {
+    let call = from.prepare(Get, Some(|| Refusals::None), |_, reply, _| {
+        postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
+    });
+    call.timeout(left(deadline))
+}
+
+fn left(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now())
 }
 
 impl IntoFuture for Write {
@@ -174,7 +290,7 @@ impl IntoFuture for Write {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.call()?.await?.map_err(|current| Error::Conflict { current }) })
+        Box::pin(self.send())
     }
 }
 

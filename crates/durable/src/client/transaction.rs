@@ -89,7 +89,13 @@ impl<C: Calls> Transaction<C> {
         let (count, mut parts) = (parts.parts.len(), parts.parts);
         parts.extend(self.conclusion.clone().transpose()?);
         lock_order(&parts)?;
-        Ok(parts.into_iter().take(count).map(|part| (part.key, part.message)).collect())
+        // Journals have the hashes of these bytes.
+        Ok(parts
+            .into_iter()
+            .take(count)
+            .map(Part::without_keep)
+            .map(|part| (part.key, part.message))
+            .collect())
     }
 }
 

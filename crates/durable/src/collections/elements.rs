@@ -3,12 +3,13 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use genserver::cbor::{Form, Ignored, fingerprint};
+use genserver::cbor::{Form, Ignored};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::handle::Handle;
-use crate::format::encoding::{self, Tree, forms};
+use crate::format::encoding::identity::Place;
+use crate::format::encoding::{self, Tree, defaults, forms};
 
 /// Runs a server's code. Its collections write no newer form than this, even those that are not in its state yet.
 pub(crate) fn with_form<T>(newest: Form, code: impl FnOnce() -> T) -> T {
@@ -29,7 +30,7 @@ pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes
 
 /// Like [`encode`], with the fields of `old` that this build does not know.
 pub(super) fn replace<T: Serialize + DeserializeOwned>(old: &[u8], value: &T) -> Result<Bytes, String> {
-    forms::replace(old, value, NEWEST.get())
+    forms::replace_at(Place::Value, old, value, NEWEST.get())
 }
 
 /// A [`settle`] of some type.
@@ -53,14 +54,19 @@ pub(super) fn settle<T: Serialize + DeserializeOwned>(
     if !ignored.lacks_fields && !ignored.is_partial {
         return;
     }
-    let Ok(read) = encoding::encode_as(value, ignored.form) else { return };
-    let is_unsettled = || match how {
-        Read::Alone => Ok(encoding::decode::<Tree>(&read)?.adds_to(&encoding::decode(stored)?)),
-        Read::InRange => forms::rewrite::<T>(stored, ignored.form)
-            .map(|(again, _)| fingerprint(&again) != fingerprint(&read)),
+    if let Err(rounded) = ignored.check_numbers(value) {
+        return handle.reject(&rounded.to_string());
+    }
+    let adds = || {
+        let read = encoding::encode_as(value, ignored.form).ok().filter(|read| read.len() != stored.len())?;
+        Some(encoding::decode::<Tree>(&read).ok()?.adds_to(&encoding::decode(stored).ok()?))
     };
-    if read.len() != stored.len() && is_unsettled() == Ok(true) {
-        match replace(stored, value) {
+    let is_unsettled = match how {
+        Read::Alone => adds() == Some(true),
+        Read::InRange => defaults::may_vary(stored, value, ignored),
+    };
+    if is_unsettled {
+        match forms::replace_at(Place::Unchanged, stored, value, NEWEST.get()) {
             Ok(settled) => drop(handle.change().changes.insert(key.clone(), Some(settled))),
             Err(reason) => handle.reject(&reason),
         }

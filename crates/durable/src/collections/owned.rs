@@ -108,6 +108,12 @@ pub(crate) fn is_dirty(handles: &[Handle]) -> bool {
     handles.iter().any(|handle| handle.core().is_dirty)
 }
 
+/// The keys and values that they have not stored yet.
+pub(crate) fn unstored_rows(handles: &[Handle]) -> Vec<bytes::Bytes> {
+    let changes = handles.iter().flat_map(|handle| handle.core().changes.clone());
+    changes.flat_map(|(key, value)| [key, value.unwrap_or_default()]).collect()
+}
+
 /// Whether any has an element, or has had one.
 pub(crate) fn is_used(handles: &[Handle]) -> bool {
     handles.iter().any(|handle| handle.core().header.id() > 0)

@@ -1,14 +1,18 @@
 //! The state of a register, and its messages.
 
 use bytes::Bytes;
+use genserver::cbor::outline::Outline;
 use genserver::cbor::{self, Form};
+use genserver::signature::Signature;
 use genserver::{Request, System, Tagged, Wire};
 use keyed::Key;
+use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use shards::encode;
 
+use super::encoding::layout::Layout;
 use super::encoding::{self, Tree, forms};
-use super::wire::Message;
+use super::wire::{Message, TURN_BYTES_MAX, tagged, untagged};
 use crate::error::Error;
 use crate::version::Version;
 
@@ -24,6 +28,8 @@ pub(crate) struct Register {
 /// The value again with its field names, so that its type can change. Callers of earlier releases read only the postcard before it.
 ///
 /// It needs version 3 of the store. An empty one has no bytes at all.
+///
+/// From version 4 on, a value that has no names has [`LAYOUT_MARK`] and its [`Layout`] here.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Names(Bytes);
 
@@ -40,28 +46,61 @@ impl Names {
         Self(names.filter(|names| names.len() <= NAMED_BYTES_MAX).unwrap_or_default())
     }
 
+    fn or_body<'a>(&'a self, value: &'a Tagged) -> Option<&'a [u8]> {
+        cbor::in_body(&value.body)
+            .or(Some(&self.0[..]).filter(|names| !names.is_empty() && self.layout().is_none()))
+    }
+
+    fn layout(&self) -> Option<&[u8]> {
+        self.0.strip_prefix(&[LAYOUT_MARK])
+    }
+
+    /// In a [`Put`], which no caller reads, a layout takes the place of the names.
+    fn in_put<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        bytes_or_none(deserializer).map(Self)
+    }
+
     /// Reads a value by its names, if it has any.
     pub(crate) fn read<T: Wire>(&self, system: &System, value: &Tagged) -> Option<T> {
-        match cbor::in_body(&value.body).or(Some(&self.0[..]).filter(|names| !names.is_empty())) {
-            Some(names) => system.scope(|| cbor::decode_grown(names)).ok().map(|(value, _)| value),
+        if let Some(layout) = self.layout() {
+            return postcard::from_bytes::<Layout>(layout).ok()?.read(system, &value.body).ok();
+        }
+        match self.or_body(value) {
+            Some(names) => {
+                let (value, ignored) = system.scope(|| cbor::decode_grown(names)).ok()?;
+                ignored.check_numbers(&value).ok().map(|()| value)
+            }
             None => system.decode(&value.body).ok(),
         }
     }
 }
 
+/// A caller of 0.1.4 finds empty names before a layout, and ignores what follows.
 impl Serialize for Names {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.layout().is_some() {
+            return (Bytes::new(), &self.0).serialize(serializer);
+        }
         if self.0.is_empty() { serializer.serialize_unit() } else { self.0.serialize(serializer) }
     }
 }
 
 impl<'de> Deserialize<'de> for Names {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self(Bytes::deserialize(deserializer).unwrap_or_default()))
+        #[derive(Default, Deserialize)]
+        struct Stored(Bytes, #[serde(deserialize_with = "bytes_or_none")] Bytes);
+
+        let Stored(names, layout) = Stored::deserialize(deserializer).unwrap_or_default();
+        Ok(Self(if names.is_empty() { layout } else { names }))
     }
 }
 
 impl Register {
+    /// Its value with field names, if it has any.
+    pub(crate) fn named(&self) -> Option<&[u8]> {
+        self.names.or_body(self.value.as_ref()?)
+    }
+
     /// Its value without its type. Without field names that is a list of bytes.
     pub(crate) fn tree(&self) -> Option<Tree> {
         let body = &self.value.as_ref()?.body;
@@ -85,19 +124,110 @@ impl Request for Get {
     type Reply = Register;
 }
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 pub(crate) struct Put {
     pub(crate) value: Option<Tagged>,
     pub(crate) expected: Option<Version>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "Names::in_put")]
     pub(crate) names: Names,
+    /// An encoded [`Keep`]. Without one the whole value is replaced. It needs [`KEEP_VERSION`].
+    #[serde(default, deserialize_with = "bytes_or_none")]
+    pub(crate) keep: Bytes,
+    /// Of a value that may have fields. It travels beside the message.
+    #[serde(skip)]
+    pub(crate) signature: Signature,
+}
+
+/// How a [`Put`] keeps the stored fields that its writer does not know.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Keep {
+    /// The register finds them by the outline of the new value.
+    ByOutline(Outline),
+    /// The same. Where that is not enough, the register replies with its version as an `Err`, and the writer merges the values.
+    OrAsk(Outline),
+    /// The writer has merged the new value with this version. `None` if that has no unknown field.
+    Merged(Version, Option<Bytes>),
 }
 
 impl Put {
     pub(crate) fn of<T: Wire>(system: &System, value: &T) -> Result<Self, String> {
-        let encoded = encoding::body(system, value)?;
-        Ok(Self { names: Names::of(system, value, &encoded), value: Some(encoded), expected: None })
+        let (put, outline) = Self::outlined(system, value)?;
+        Ok(put.keeping(outline.map(Keep::ByOutline)))
     }
+
+    /// One without a [`Keep`], and the outline for that.
+    pub(crate) fn outlined<T: Wire>(system: &System, value: &T) -> Result<(Self, Option<Outline>), String> {
+        let (encoded, signature) = encoding::body(system, value)?;
+        let signature = if FIXED_TAGS.contains(&T::TAG) { Signature::default() } else { signature };
+        let put = Self {
+            names: Names::of(system, value, &encoded),
+            value: Some(encoded),
+            signature,
+            ..Self::default()
+        };
+        let outline = system.scope(|| match put.named() {
+            _ if FIXED_TAGS.contains(&T::TAG) => None,
+            Some(named) => cbor::outline_of::<T>(named),
+            None => cbor::outline_of::<T>(&encoding::encode(value).ok()?),
+        });
+        Ok((put, outline))
+    }
+
+    /// A value that nearly fills a call has no room for an outline.
+    pub(crate) fn keeping(self, keep: Option<Keep>) -> Self {
+        let Some((keep, value)) = keep.zip(self.value.as_ref()) else { return self };
+        let encoded = encode(&keep);
+        let fits = value.body.len() + self.names.0.len() + encoded.len() <= WITH_KEEP_BYTES_MAX;
+        if fits || matches!(keep, Keep::Merged(..)) { Self { keep: encoded, ..self } } else { self }
+    }
+
+    /// Its value with field names, if it has any.
+    pub(crate) fn named(&self) -> Option<&[u8]> {
+        self.names.or_body(self.value.as_ref()?)
+    }
+
+    /// Replaces what [`named`](Self::named) returns. The postcard beside it stays that of the writer's type.
+    pub(crate) fn set_named(&mut self, named: Bytes) {
+        let Some(value) = &mut self.value else { return };
+        match cbor::in_body(&value.body) {
+            Some(old) => {
+                let mark = &value.body[..value.body.len() - old.len() + Form::Readable.mark().len()];
+                value.body = [mark, &named[Form::of(&named).mark().len()..]].concat().into();
+            }
+            None => self.names = Names(named),
+        }
+    }
+}
+
+/// Each trailer is left out if it is empty and the last.
+impl Serialize for Put {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut put = serializer.serialize_struct("Put", if self.keep.is_empty() { 3 } else { 4 })?;
+        put.serialize_field("value", &self.value)?;
+        put.serialize_field("expected", &self.expected)?;
+        if self.keep.is_empty() && self.names.0.is_empty() {
+            put.serialize_field("names", &())?;
+        } else {
+            put.serialize_field("names", &self.names.0)?;
+        }
+        if !self.keep.is_empty() {
+            put.serialize_field("keep", &self.keep)?;
+        }
+        put.end()
+    }
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "serde calls it")]
+fn bytes_or_none<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
+    Ok(Bytes::deserialize(deserializer).unwrap_or_default())
+}
+
+/// A [`Put`] as release 0.1.4 writes it. `None` if the message is no `Put` with a [`Keep`].
+pub(crate) fn without_keep(message: &Tagged) -> Option<Tagged> {
+    let plain = without_names(message)?;
+    let (names, keep) = postcard::take_from_bytes::<&[u8]>(&message.body[plain.body.len()..]).ok()?;
+    let end = if names.is_empty() { plain.body.len() } else { message.body.len() - keep.len() };
+    (!keep.is_empty()).then(|| Tagged { body: message.body.slice(..end), ..plain })
 }
 
 /// A [`Put`] as an earlier release writes it. `None` if the message is no `Put` with names.
@@ -107,6 +237,27 @@ pub(crate) fn without_names(message: &Tagged) -> Option<Tagged> {
         .then(|| postcard::take_from_bytes::<(Option<(&str, u16, &[u8])>, Option<Version>)>(&message.body));
     let (_, names) = put?.ok().filter(|(_, names)| !names.is_empty())?;
     Some(Tagged { body: message.body.slice(..message.body.len() - names.len()), ..message.clone() })
+}
+
+/// A [`Put`] with the layout of its value. `None` if that has names, or if there is none.
+pub(crate) fn with_layout(message: &Tagged, layout: &Layout) -> Option<Tagged> {
+    let put = untagged::<Put>(message).filter(|put| put.value.is_some() && put.named().is_none())?;
+    Some(tagged(&Put { names: Names(encode(&(LAYOUT_MARK, layout))), ..put }))
+}
+
+/// What a layout adds to the state of a register. 0 for any other state.
+pub(crate) fn layout_bytes(state: &Tagged) -> usize {
+    type BeforeLayout<'a> = (Option<(&'a str, u16, &'a [u8])>, Version, &'a [u8]);
+    match state.is::<Register>().then(|| postcard::take_from_bytes::<BeforeLayout<'_>>(&state.body)) {
+        Some(Ok(((_, _, []), layout))) => 1 + layout.len(),
+        _ => 0,
+    }
+}
+
+/// The value that a [`Put`] sets, and the version that it expects.
+pub(crate) fn value_of_put(message: &Tagged) -> Option<(Tagged, Option<Version>)> {
+    let Put { value, expected, .. } = untagged(message)?;
+    Some((value?, expected))
 }
 
 impl Wire for Put {
@@ -127,6 +278,12 @@ pub(crate) fn message(registers: &str, key: &str, put: &Put) -> Result<Message, 
 
 /// Begins the kind of all registers, and of no other server.
 pub(crate) const KIND_PREFIX: &str = "$";
+/// The version of the store whose nodes read a [`Keep`].
+pub(crate) const KEEP_VERSION: u32 = 4;
+/// It leaves room for the tag and the lengths.
+const WITH_KEEP_BYTES_MAX: usize = TURN_BYTES_MAX - 256;
+/// No CBOR begins with it.
+const LAYOUT_MARK: u8 = 0xFF;
 /// The types that cannot gain a field.
 const FIXED_TAGS: [&str; 8] = ["unit", "bool", "i64", "u64", "f64", "string", "bytes", "json"];
 /// Both forms count towards the limit of a turn, which a value alone may nearly fill.

@@ -1,6 +1,7 @@
 //! The operations that a shard's leader executes. Later releases may append variants, which this one rejects.
 
 use bytes::Bytes;
+use genserver::signature::Signatures;
 use genserver::{Callers, Pid, Tagged, Wire};
 use keyed::Key;
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,7 @@ use crate::status::Collection;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Operation {
     /// The handler's reply. Since 0.1.3 a trailer has the [`Callers`], since 0.1.4 the [`declared_tags`], and since 0.1.5 the
-    /// [`slot_call`].
+    /// [`slot_call`] and the [`signatures`].
     Call(Call),
     /// Each [`FullInbox`] among their keys, or nothing from 0.1.2. The messages are in the order of their numbers.
     Deliver { source: ShardId, generation: u64, messages: Vec<(u64, Message)> },
@@ -36,6 +37,9 @@ pub(crate) enum Operation {
     /// Whether the key was running a turn.
     EndTurn(Key),
     /// A [`Page`](crate::format::rows::Page) of a collection or index, with [ordered](crate::format::encoding::ordered) keys.
+    ///
+    /// For an index, both have a trailer since 0.1.5. The request has an `Option` of the fingerprint of the caller's function, and the
+    /// reply an `Option` of the key of any entry.
     Page { table: Table, span: Span, limit: u32 },
     /// [`Entries`] of a log, as soon as it has any.
     Follow { key: Key, field: String, from: Position },
@@ -104,6 +108,11 @@ pub(crate) struct Part {
 }
 
 impl Part {
+    /// As release 0.1.4 writes it.
+    pub(crate) fn without_keep(self) -> Self {
+        Self { message: super::registers::without_keep(&self.message).unwrap_or(self.message), ..self }
+    }
+
     /// As an earlier release writes it.
     pub(crate) fn without_names(&self) -> Self {
         let message = super::registers::without_names(&self.message).unwrap_or_else(|| self.message.clone());
@@ -240,6 +249,14 @@ pub(crate) struct Ask {
     pub(crate) ticket: u64,
 }
 
+/// Follows an [`Ask`], since 0.1.5.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct AskTrailer {
+    pub(crate) signatures: Signatures,
+    /// The sender's shard has version 4, so no leader of 0.1.4 will read the answer.
+    pub(crate) stores_signatures: bool,
+}
+
 impl Wire for Ask {
     const TAG: &'static str = "clusterluck.durable.ask";
 }
@@ -370,6 +387,14 @@ pub(crate) fn declared_tags(trailer: &[u8]) -> Vec<Option<&str>> {
 /// What tells the retries of a call with an idempotency key from other calls with that key. Earlier releases send none.
 pub(crate) fn slot_call(trailer: &[u8]) -> Option<SlotCall> {
     postcard::from_bytes::<(Callers, Vec<Option<&str>>, Option<SlotCall>)>(trailer).ok()?.2
+}
+
+/// The signatures of a call, or of each call of a transaction. Earlier releases send none.
+///
+/// A write of a register has the signature of its value.
+pub(crate) fn signatures(trailer: &[u8]) -> Vec<Signatures> {
+    let parsed = postcard::from_bytes::<(Callers, Vec<Option<&str>>, Option<SlotCall>, _)>(trailer);
+    parsed.map(|(.., signatures)| signatures).unwrap_or_default()
 }
 
 pub(crate) fn reply(result: Result<Bytes, Error>) -> Reply {

@@ -115,7 +115,7 @@ impl PastKey {
             return self
                 .node
                 .client
-                .repair(&self.key, tagged(&Put { value, names, expected: None }))
+                .repair(&self.key, tagged(&Put { value, names, ..Put::default() }))
                 .await
                 .map(drop);
         }

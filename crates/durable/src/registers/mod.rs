@@ -1,12 +1,14 @@
 //! The server of a register, which every node has.
 
 pub(crate) mod feed;
+mod keeping;
 
 use std::sync::atomic::Ordering;
 
 use genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes};
 
-use crate::effects::Effects;
+use self::keeping::Obstacle;
+use crate::effects::{DurableCx, Effects};
 use crate::format::registers::{Get, Put, Register};
 use crate::version::Version;
 
@@ -40,7 +42,14 @@ impl HandleCall<Put> for Register {
         if put.expected.is_some_and(|expected| expected != self.version) {
             return reply.send(Err(self.version));
         }
-        let outcome = self.put(put, cx);
+        let outcome = match keeping::with_unknown_fields(put, self) {
+            Ok(put) => self.put(put, cx),
+            Err(Obstacle::NeedsWriter) => {
+                cx.keep_idempotency_key_unused();
+                return reply.send(Err(self.version));
+            }
+            Err(obstacle) => return Outcome::fail(obstacle),
+        };
         reply.send(Ok(self.version));
         outcome
     }
@@ -48,6 +57,6 @@ impl HandleCall<Put> for Register {
 
 impl HandleCast<Put> for Register {
     async fn cast(&mut self, put: Put, cx: &mut Cx<Self>) -> Outcome {
-        self.put(put, cx)
+        keeping::with_unknown_fields(put, self).map_or_else(Outcome::fail, |put| self.put(put, cx))
     }
 }

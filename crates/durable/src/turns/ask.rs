@@ -12,7 +12,8 @@ use super::key::Active;
 use super::part::ready_reply;
 use crate::error::Error;
 use crate::format::rows::transactions::TurnRecord;
-use crate::format::wire::{Answered, Ask, Message, TURN_BYTES_MAX, tagged, untagged};
+use crate::format::signed;
+use crate::format::wire::{Answered, Ask, AskTrailer, Message, TURN_BYTES_MAX, tagged, untagged};
 use crate::messages::calls;
 use crate::reminders::items::{Item, Wanted};
 
@@ -32,9 +33,13 @@ impl Active {
         if !calls::begin(&self.leader, item, ask) {
             return Ok(());
         }
+        let trailer = postcard::from_bytes::<(Ask, AskTrailer)>(&item.scheduled.message.body);
+        let AskTrailer { signatures, stores_signatures } =
+            trailer.map(|(_, trailer)| trailer).unwrap_or_default();
         let server = &mut self.loaded.as_mut().expect("the caller has loaded it").server;
         let staged = self.leader.node.check_type(&self.key, ask.declared.as_deref()).and_then(|()| {
-            let stage = || server.stage_call(&genserver::Callers::default(), &ask.message, TURN_TIMEOUT);
+            let stage =
+                || server.stage_call(&genserver::Callers::default(), &ask.message, &signatures, TURN_TIMEOUT);
             Ok(trace::decode(&ask.trace).within(stage)?)
         });
         let reply = match staged {
@@ -43,8 +48,13 @@ impl Active {
         };
         let changes = self.run_handler(false, TURN_TIMEOUT).await;
         let mut earlier = poll_fn(|context| Poll::Ready(self.poll_deferred(context))).await;
-        let reply = ready_reply(Some(reply)).await.and_then(|reply| match reply.len() {
-            0..=REPLY_BYTES_MAX => Ok(reply),
+        let reply = ready_reply(Some(reply), &signatures.reply).await;
+        let reply = reply.and_then(|(reply, signature)| match reply.len() {
+            // A leader of 0.1.4 may get the answer. It rejects a signed one, which is right only if it would misread the bare one.
+            0..=REPLY_BYTES_MAX if !stores_signatures && signature.has_layout_of(&signatures.reply) => {
+                Ok(reply)
+            }
+            0..=REPLY_BYTES_MAX => Ok(signed::frame(reply, &signature)),
             bytes => Err(Error::TooLarge { bytes, max: REPLY_BYTES_MAX }),
         });
         let error = match (changes, reply) {
@@ -53,6 +63,7 @@ impl Active {
                     Ok(changes) if self.has_no_effect(&changes) => {
                         self.continue_after(changes.state, None);
                         self.answer(earlier).await?;
+                        self.undo_skipped_fields();
                     }
                     _ => self.unload(earlier),
                 }

@@ -23,6 +23,7 @@ use crate::format::refusals::Refusals;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::turns::Origin;
 use crate::format::rows::{self, Expiring, Write};
+use crate::format::signed;
 use crate::format::wire::{self, TURN_BYTES_MAX};
 use crate::leader::{Cached, Release, State};
 use crate::messages::inbox;
@@ -64,6 +65,7 @@ impl Active {
         let (earlier, mut waiter) = (answers.len(), None);
         let ends_life =
             changes.as_ref().is_ok_and(|changes| changes.state.is_none()) && self.has_receipts_per_life();
+        let mut was_refused = false;
         if let Cause::Call(mut call, refusals) = cause {
             if ends_life && call.request.is_named {
                 call.request.origin = Origin::Deletion;
@@ -75,7 +77,12 @@ impl Active {
                     {
                         call.request.needs_receipt = false;
                     }
-                    let is_refused = refusals.judge(&reply);
+                    let checked = reply
+                        .as_ref()
+                        .map_or(Ok(()), |reply| call.reply.signature().check_reply(reply, &call.expected));
+                    let is_refused =
+                        checked.map_err(Error::rolled_back).and_then(|()| refusals.judge(&reply));
+                    let reply = reply.map(|reply| call.sign(reply));
                     let answer = Answer { request: call.request, responder: Some(call.responder), reply };
                     match is_refused {
                         // With nothing to undo, the server keeps its timers, its tasks and its deferred replies.
@@ -83,7 +90,7 @@ impl Active {
                             self.unload(answers);
                             return self.answer_refusal(answer).await.map(Ok);
                         }
-                        Ok(_) => {}
+                        Ok(is_refused) => was_refused = is_refused,
                         Err(error) => changes = Err(error),
                     }
                     answers.push(answer);
@@ -101,6 +108,9 @@ impl Active {
         };
         let Err(failure) = result else {
             self.deferred.extend(waiter);
+            if was_refused {
+                self.undo_skipped_fields();
+            }
             if ends_life {
                 Box::pin(self.remove_void_receipts()).await?;
             }
@@ -170,7 +180,7 @@ impl Active {
         is_init: bool,
         due: Option<&Item>,
     ) -> Result<Result<(), Failure>, Broken> {
-        let (leader, key, name_bytes) = (Arc::clone(&self.leader), self.key.clone(), changes.name_bytes);
+        let (leader, key, mut name_bytes) = (Arc::clone(&self.leader), self.key.clone(), changes.name_bytes);
         let (record, Remainder { after, row, releases: later }) =
             match self.record(changes, is_init, due).await? {
                 Ok(recorded) => recorded,
@@ -191,7 +201,7 @@ impl Active {
         let (has_effect, mut writes) = (planned.bytes() > 0 || !later.is_empty(), Vec::new());
         for (answer, last) in answers.iter().zip(last_calls) {
             if has_effect || answer.request.needs_receipt {
-                write_receipt(&state, answer, last, &mut writes);
+                name_bytes += write_receipt(&state, answer, last, &mut writes);
             }
         }
         let bytes = (planned.bytes() + shards::rows::size(&writes)).saturating_sub(name_bytes);
@@ -329,7 +339,7 @@ impl Active {
     /// Submits replies that a task of the server has sent between two turns.
     pub(super) async fn answer(&mut self, answers: Vec<Answer>) -> Result<(), Broken> {
         for mut answer in answers {
-            if answer.reply.as_ref().is_ok_and(|reply| reply.len() > TURN_BYTES_MAX) {
+            if answer.reply.as_ref().is_ok_and(|reply| signed::bare(reply).len() > TURN_BYTES_MAX) {
                 answer.reply = Err(Error::UnreadableReply);
             }
             let row = &answer.request.row;

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use genserver::signature::{Signature, Signatures};
 use genserver::{JsonRequest, SteppedReply, Tagged};
 use keyed::Key;
 use netkernel::{Responder, host};
@@ -21,11 +22,13 @@ use crate::client::TIMEOUT_MAX;
 use crate::collections::{Source, with_form};
 use crate::effects::Effects;
 use crate::error::{Error, unanswered};
+use crate::format::encoding::layout::Layout;
 use crate::format::refusals::Refusals;
-use crate::format::registers::KIND_PREFIX;
+use crate::format::registers::{KIND_PREFIX, Put, with_layout};
 use crate::format::rows::reminders::{mark, scheduled};
-use crate::format::rows::turns::{Origin, Receipt, named_receipt, state};
+use crate::format::rows::turns::{Origin, StoredReceipt, named_receipt, state};
 use crate::format::rows::{Expiring, indexes};
+use crate::format::signed;
 use crate::format::wire::{self, Ask, Call, Delete, Identity, PutBack};
 use crate::kind::AnyKind;
 use crate::leader::Leader;
@@ -70,6 +73,15 @@ pub(super) struct Waiter {
     pub(super) request: RequestId,
     pub(super) responder: Responder,
     pub(super) reply: SteppedReply,
+    /// The type of reply that its caller reads.
+    pub(super) expected: Signature,
+}
+
+impl Waiter {
+    /// The reply that has just become ready, as its caller gets it.
+    pub(super) fn sign(&self, reply: Bytes) -> Bytes {
+        if self.request.is_signed { signed::frame(reply, self.reply.signature()) } else { reply }
+    }
 }
 
 enum Event {
@@ -164,6 +176,17 @@ impl Active {
         self.stands_by || !self.deferred.is_empty() || self.watch.is_queued()
     }
 
+    /// Follows a refused turn that has no visible effect. Only loading the server again undoes a change of a `#[serde(skip)]` field.
+    pub(super) fn undo_skipped_fields(&mut self) {
+        let is_awaited = self.is_needed();
+        let Some(Loaded { server, stored, .. }) = &mut self.loaded else { return };
+        if server.may_hide_change(&self.leader.node.system, is_awaited) {
+            let row = stored.row.take();
+            self.unload(Vec::new());
+            self.found = Some(Found(row));
+        }
+    }
+
     fn retire(&self) -> bool {
         let mut state = self.leader.state();
         let is_retired = !self.is_needed() && state.mailboxes.retire(&self.key);
@@ -189,10 +212,11 @@ impl Active {
             match Pin::new(&mut waiter.reply).poll(context) {
                 Poll::Ready(reply) => {
                     // Its turn is committed, so no error may say that it was not executed.
-                    let reply = reply.map_err(|error| match unanswered(error) {
-                        Error::UnreadableReply => Error::UnreadableReply,
-                        _ => Error::NoReply,
-                    });
+                    let reply =
+                        reply.map(|reply| waiter.sign(reply)).map_err(|error| match unanswered(error) {
+                            Error::UnreadableReply => Error::UnreadableReply,
+                            _ => Error::NoReply,
+                        });
                     answers.push(Answer {
                         request: waiter.request,
                         responder: Some(waiter.responder),
@@ -212,8 +236,9 @@ impl Active {
         if let Identity::Part { attempt, refusals, prepares, .. } = job.call.identity {
             return Box::pin(self.run_part(job, (attempt, refusals, prepares))).await;
         }
-        let (is_discard, Job { call, callers, in_slot, responder, trace }) = (job.is_discard(), job);
-        let mut request = RequestId::of(&call);
+        let (is_discard, Job { mut call, mut signatures, callers, in_slot, responder, trace }) =
+            (job.is_discard(), job);
+        let mut request = RequestId::of(&call, &signatures);
         if request.is_named && self.has_receipts_per_life() {
             request.origin = in_slot.map_or(Origin::Unknown, Origin::Slot);
             if let Some(reply) = Box::pin(self.replay_earlier_life(&request)).await? {
@@ -223,7 +248,10 @@ impl Active {
         }
         if let Some(reply) = self.replay(&call, &mut request).await? {
             match self.deferred.iter_mut().find(|waiter| waiter.request.is_same(&request)) {
-                Some(waiter) => waiter.responder = responder,
+                Some(waiter) => {
+                    waiter.responder = responder;
+                    waiter.request.is_signed = request.is_signed;
+                }
                 None => self.refuse(responder, reply),
             }
             return Ok(());
@@ -237,26 +265,43 @@ impl Active {
         if call.message.is::<PutBack>() {
             return Box::pin(self.put_back(&call.message.body, request, responder)).await;
         }
+        self.sign_register(&mut call.message, &mut signatures);
         let (server, timeout) = (self.load(false).await?, responder.remaining());
         request.meaning = server.as_ref().ok().and_then(|server| meaning(&**server, &call, &request));
         let error = match server {
             Err(error) => error,
-            Ok(_) if call.is_cast => match self.check_cast(&call.message).await {
+            Ok(_) if call.is_cast => match self.check_cast(&call.message, &signatures.message).await {
                 Ok(message) => return self.store_cast(request, responder, message).await,
                 Err(error) => error,
             },
             Ok(_) if timeout.is_zero() => Error::timed_out_waiting(),
-            Ok(server) => match trace.within(|| server.stage_call(&callers, &call.message, timeout)) {
-                Ok(reply) => {
-                    let refusals = self.refusals(&call, &reply);
-                    let waiter = Waiter { request, responder, reply };
-                    return self.turn(Cause::Call(waiter, refusals)).await.map(drop);
+            Ok(server) => {
+                match trace.within(|| server.stage_call(&callers, &call.message, &signatures, timeout)) {
+                    Ok(reply) => {
+                        let refusals = self.refusals(&call, &reply);
+                        let waiter = Waiter { request, responder, reply, expected: signatures.reply };
+                        return self.turn(Cause::Call(waiter, refusals)).await.map(drop);
+                    }
+                    Err(error) => error.into(),
                 }
-                Err(error) => error.into(),
-            },
+            }
         };
         self.refuse(responder, Err(error));
         Ok(())
+    }
+
+    /// A write of a register comes with the signature of its value, which is stored if the value has no names.
+    pub(super) fn sign_register(&self, message: &mut Tagged, signatures: &mut Signatures) {
+        if !message.is::<Put>() {
+            return;
+        }
+        let signature = std::mem::take(&mut signatures.message);
+        if !signature.is_empty()
+            && let Some(signed) = with_layout(message, &Layout::Signature(signature))
+            && self.leader.stores_signatures()
+        {
+            *message = signed;
+        }
     }
 
     /// The replies that roll back the turn of a staged call.
@@ -275,12 +320,12 @@ impl Active {
         call: &Call,
         request: &mut RequestId,
     ) -> Result<Option<Result<Bytes, Error>>, Broken> {
-        let receipt = self.leader.get::<Expiring<Receipt>>(&request.row).await?;
-        let Some(Expiring { value: receipt, .. }) =
-            receipt.filter(|_| self.leader.term.keeps(Rule::Receipts))
+        let receipt = self.leader.get::<Expiring<StoredReceipt>>(&request.row).await?;
+        let Some(Expiring { value: stored, .. }) = receipt.filter(|_| self.leader.term.keeps(Rule::Receipts))
         else {
             return Ok(None);
         };
+        let receipt = &stored.receipt;
         if request.is_named && receipt.call != request.call && call.message.is::<JsonRequest>() {
             let meaning = match Box::pin(self.load(false)).await? {
                 Ok(server) => meaning(server, call, request),
@@ -292,18 +337,19 @@ impl Active {
                 request.call = receipt.call;
             }
         }
-        Ok(request.replay(receipt))
+        Ok(request.replay(stored))
     }
 
     /// A cast from outside as it is stored, if the server can handle it.
-    async fn check_cast(&mut self, message: &Tagged) -> Result<Tagged, Error> {
+    async fn check_cast(&mut self, message: &Tagged, signature: &Signature) -> Result<Tagged, Error> {
         let Loaded { kind, server, stored } = self.loaded.as_mut().expect("the caller has loaded it");
-        let (message, options) = (server.check_cast(message)?, kind.options());
+        let (message, signature) = server.check_cast(message, signature)?;
+        let options = kind.options();
         if let Some(check) = options.check_foreign_cast(&message) {
             self.activity.run(options.turn_timeout, false, check).await??;
         }
         let transcoder = server.transcoder(&message);
-        Namer::new(&self.leader, stored.has_names, stored.newest).name(message, transcoder)
+        Namer::new(&self.leader, stored.has_names, stored.newest).name(message, transcoder, signature)
     }
 
     /// Answers a call that has no turn. The answer still waits at the gate, because it may rest on uncommitted rows.
@@ -369,7 +415,7 @@ impl Active {
             return Box::pin(self.run_ask(item, &ask)).await;
         }
         let server = &mut self.loaded.as_mut().expect("it is loaded").server;
-        let message = naming::readable(&self.leader.node.system, &**server, &item.scheduled.message);
+        let message = naming::readable(&self.leader.node.system, &mut **server, &item.scheduled.message);
         server.effects().due_ms = item.name.as_ref().map(|_| item.scheduled.due_ms);
         match message.and_then(|message| Ok(server.stage_cast(&message)?)) {
             Ok(()) => self.turn(Cause::Due(item)).await.map(drop),

@@ -1,11 +1,13 @@
 //! Stored messages. Handlers and other nodes take them in postcard, so they are converted when they are stored and when they are due.
 
 use genserver::cbor::{self, Form, Transcoder};
+use genserver::signature::Signature;
 use genserver::{JsonRequest, System, Tagged};
 
 use crate::error::Error;
+use crate::format::encoding::layout::Layout;
 use crate::format::encoding::{READABLE_VERSION, is_named, named, tag_of};
-use crate::format::registers::without_names;
+use crate::format::registers::{KEEP_VERSION, Put, with_layout, without_keep, without_names};
 use crate::leader::Leader;
 use crate::server::{Server, contain};
 
@@ -14,18 +16,30 @@ pub(crate) struct Namer<'a> {
     leader: &'a Leader,
     has_names: bool,
     newest: Form,
-    /// What the names have added. It does not count towards the limit of a turn, which was set without them.
-    pub(crate) added_bytes: usize,
+    /// What the names have added.
+    name_bytes: usize,
+    /// What the other messages have got in place of names.
+    layout_bytes: usize,
 }
 
 impl<'a> Namer<'a> {
     /// Without `has_names` all messages stay in postcard.
     pub(crate) fn new(leader: &'a Leader, has_names: bool, newest: Form) -> Self {
-        Self { leader, has_names, newest, added_bytes: 0 }
+        Self { leader, has_names, newest, name_bytes: 0, layout_bytes: 0 }
     }
 
-    /// The form in which a message is stored. It stays as it is if CBOR would change it, or if it is in JSON.
-    pub(crate) fn name(&mut self, message: Tagged, transcoder: Option<Transcoder>) -> Result<Tagged, Error> {
+    /// It does not count towards the limit of a turn, which was set without names and layouts.
+    pub(crate) fn added_bytes(&self) -> usize {
+        self.name_bytes + self.layout_bytes.min(LAYOUT_BYTES_MAX)
+    }
+
+    /// The form in which a message is stored. It keeps its postcard if CBOR would change it, and its JSON.
+    pub(crate) fn name(
+        &mut self,
+        message: Tagged,
+        transcoder: Option<Transcoder>,
+        signature: Signature,
+    ) -> Result<Tagged, Error> {
         if cbor::in_body(&message.body).is_some() {
             // After a rollback it would block the later messages of its key.
             let feature = || format!("messages such as `{}`, which postcard cannot carry,", message.tag);
@@ -34,6 +48,8 @@ impl<'a> Namer<'a> {
                 Form::Compact => Err(self.leader.lacks_version(&feature(), READABLE_VERSION)),
             };
         }
+        let lacks_version = |_: &Tagged| !self.leader.has_version(KEEP_VERSION).unwrap_or(false);
+        let message = without_keep(&message).filter(lacks_version).unwrap_or(message);
         let (plain, named) = match without_names(&message) {
             Some(plain) => (plain, Some(message).filter(|_| self.newest == Form::Readable)),
             None => {
@@ -41,10 +57,32 @@ impl<'a> Namer<'a> {
                 (message, named)
             }
         };
-        let added_bytes = self.added_bytes + named.as_ref().map_or(0, size).saturating_sub(size(&plain));
-        let Some(named) = named.filter(|_| added_bytes <= NAME_BYTES_MAX) else { return Ok(plain) };
-        self.added_bytes = added_bytes;
-        Ok(named)
+        let name_bytes = self.name_bytes + named.as_ref().map_or(0, size).saturating_sub(size(&plain));
+        // Only a message that reads back unchanged has the same hash again.
+        let takes_hash = named.is_some() && self.layout_bytes > NAME_BYTES_MAX;
+        let stored = match named.filter(|_| name_bytes <= NAME_BYTES_MAX) {
+            Some(named) => {
+                self.name_bytes = name_bytes;
+                named
+            }
+            None => plain,
+        };
+        if is_named(&stored) || signature.is_empty() || !self.leader.stores_signatures() {
+            return Ok(stored);
+        }
+        let layout = if takes_hash { Layout::hash_of(&signature) } else { Layout::Signature(signature) };
+        Ok(self.attach(stored, &layout))
+    }
+
+    fn attach(&mut self, message: Tagged, layout: &Layout) -> Tagged {
+        let bytes = size(&message);
+        let stored = if message.is::<Put>() {
+            with_layout(&message, layout).unwrap_or(message)
+        } else {
+            layout.attach(&message)
+        };
+        self.layout_bytes += size(&stored) - bytes;
+        stored
     }
 
     fn convert(&self, message: &Tagged, transcoder: Transcoder) -> Option<Tagged> {
@@ -63,26 +101,33 @@ impl<'a> Namer<'a> {
 }
 
 /// A stored message, as its server takes it. A field that this build does not know would be lost, so that is an error.
-pub(crate) fn readable(system: &System, server: &dyn Server, stored: &Tagged) -> Result<Tagged, Error> {
+pub(crate) fn readable(system: &System, server: &mut dyn Server, stored: &Tagged) -> Result<Tagged, Error> {
+    let failed = |reason| Error::rolled_back(format_args!("the message `{}` {reason}", tag_of(stored)));
+    let unfit = |reason| failed(format!("does not fit this build: {reason}"));
+    if let Some((layout, plain)) = Layout::detach(stored).map_err(unfit)? {
+        let (message, own) = server.check_cast(&plain, &layout.signature())?;
+        return layout.verify(&own).map(|()| message).map_err(unfit);
+    }
     let plain = |body| Tagged { tag: tag_of(stored).to_owned(), version: stored.version, body };
     let Some(transcoder) = is_named(stored).then(|| server.transcoder(&plain(stored.body.clone()))).flatten()
     else {
         // Without a route, the server rejects it.
         return Ok(plain(stored.body.clone()));
     };
-    let failed = |reason| Error::rolled_back(format_args!("the message `{}` {reason}", tag_of(stored)));
     match contain(|| system.scope(|| transcoder.to_postcard(&stored.body)))? {
         Ok((body, ignored)) => match ignored.with_value {
             None => Ok(plain(body)),
             Some(field) => Err(failed(format!("has the field `{field}`, which this build does not know"))),
         },
-        Err(error) => Err(failed(format!("does not fit this build: {error}"))),
+        Err(error) => Err(unfit(error.to_string())),
     }
 }
 
-fn size(message: &Tagged) -> usize {
+pub(super) fn size(message: &Tagged) -> usize {
     message.tag.len() + message.body.len()
 }
 
 /// With the names of the state, an entry still fits into a message of the mesh.
 const NAME_BYTES_MAX: usize = 256 << 10;
+/// As much again for signatures, and a hash for each further message that fits into a turn.
+const LAYOUT_BYTES_MAX: usize = 1 << 20;

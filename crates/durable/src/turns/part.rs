@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use genserver::SteppedReply;
+use genserver::signature::Signature;
 use netkernel::Responder;
 use shards::{Broken, Rule};
 
@@ -16,6 +17,7 @@ use super::key::Active;
 use crate::client::conclusion::Conclusion;
 use crate::error::{Error, unanswered};
 use crate::format::refusals::Refusals;
+use crate::format::signed;
 use crate::format::wire::{Attempt, Ran, Reply, TURN_BYTES_MAX};
 use crate::indexes::Entries;
 use crate::leader::mailbox::Job;
@@ -29,7 +31,8 @@ impl Active {
         job: Job,
         (attempt, refusals, prepares): (Attempt, Refusals, bool),
     ) -> Result<(), Broken> {
-        let Job { call, callers, responder, trace, .. } = job;
+        let Job { mut call, mut signatures, callers, responder, trace, .. } = job;
+        self.sign_register(&mut call.message, &mut signatures);
         if attempt.home != self.leader.term.shard && self.leader.state().refuses_prepares() {
             // It could not be prepared.
             Reply::done(&Ran::Again).send(responder);
@@ -40,8 +43,12 @@ impl Active {
         let staged = self.load(false).await?.and_then(|server| match (not_upgraded, responder.remaining()) {
             (Some(error), _) => Err(error),
             (_, left) if left.is_zero() => Err(Error::timed_out_waiting()),
-            _ if call.is_cast => Ok(server.stage_cast(&call.message).map(|()| None)?),
-            (_, left) => Ok(Some(trace.within(|| server.stage_call(&callers, &call.message, left))?)),
+            _ if call.is_cast => {
+                Ok(server.stage_signed_cast(&call.message, &signatures.message).map(|()| None)?)
+            }
+            (_, left) => {
+                Ok(Some(trace.within(|| server.stage_call(&callers, &call.message, &signatures, left))?))
+            }
         });
         let reply = match staged {
             Ok(reply) => reply,
@@ -52,12 +59,17 @@ impl Active {
         };
         let changes = self.run_handler(false, responder.remaining()).await;
         let earlier = poll_fn(|context| Poll::Ready(self.poll_deferred(context))).await;
-        let reply = ready_reply(reply).await;
+        let reply = ready_reply(reply, &signatures.reply)
+            .await
+            .map(|(reply, signature)| signed::frame(reply, &signature));
         let (changes, reply) = match (changes, reply) {
             (Ok(changes), Ok(reply))
                 if call.message.is::<Conclusion>() && refusals.include(&reply) && changes.is_empty() =>
             {
                 self.continue_after(changes.state, None);
+                if self.loaded.as_ref().is_some_and(|loaded| loaded.kind.options().rolls_back_on_err) {
+                    self.undo_skipped_fields();
+                }
                 self.send_refusal(responder, reply);
                 return self.answer(earlier).await;
             }
@@ -92,7 +104,7 @@ impl Active {
 
     /// The refusal rests on this shard's rows, which may not be committed.
     fn send_refusal(&self, responder: Responder, reply: Bytes) {
-        let refusal = match reply.len() {
+        let refusal = match signed::bare(&reply).len() {
             0..=TURN_BYTES_MAX => Reply::done(&Ran::Refused(reply)),
             bytes => Reply::Failed(Error::TooLarge { bytes, max: TURN_BYTES_MAX }),
         };
@@ -128,13 +140,14 @@ impl Active {
             }
             Err(error) => Err(error),
         };
-        let checked = planned.and_then(|(planned, remainder)| match planned.bytes() + reply.len() {
-            bytes if bytes > TURN_BYTES_MAX + name_bytes => {
-                Err(Error::TooLarge { bytes, max: TURN_BYTES_MAX })
-            }
-            // A turn that only publishes has an effect too, and needs a receipt.
-            _ => Ok((planned.bytes() + remainder.releases.len(), planned.record, remainder)),
-        });
+        let checked =
+            planned.and_then(|(planned, remainder)| match planned.bytes() + signed::bare(&reply).len() {
+                bytes if bytes > TURN_BYTES_MAX + name_bytes => {
+                    Err(Error::TooLarge { bytes, max: TURN_BYTES_MAX })
+                }
+                // A turn that only publishes has an effect too, and needs a receipt.
+                _ => Ok((planned.bytes() + remainder.releases.len(), planned.record, remainder)),
+            });
         let is_abandoned = responder.is_cancelled()
             || (attempt.home == leader.term.shard && !state.transactions.contains(attempt.id));
         let (bytes, record, remainder) = match checked {
@@ -159,17 +172,22 @@ impl Active {
     }
 }
 
-/// The reply of a handler that has ended. That of a cast is empty.
-pub(super) async fn ready_reply(reply: Option<SteppedReply>) -> Result<Bytes, Error> {
-    let Some(mut reply) = reply else { return Ok(Bytes::new()) };
-    match poll_fn(|context| Poll::Ready(Pin::new(&mut reply).poll(context))).await {
+/// The reply of a handler that has ended and its signature, if a caller of the type `expected` can read it. That of a cast is empty.
+pub(super) async fn ready_reply(
+    reply: Option<SteppedReply>,
+    expected: &Signature,
+) -> Result<(Bytes, Signature), Error> {
+    let Some(mut reply) = reply else { return Ok((Bytes::new(), Signature::default())) };
+    let body = match poll_fn(|context| Poll::Ready(Pin::new(&mut reply).poll(context))).await {
         Poll::Ready(reply) => reply.map_err(|error| match unanswered(error) {
             Error::UnreadableReply => Error::rolled_back("its reply cannot be encoded"),
             Error::NoReply => Error::rolled_back(NO_REPLY),
             error => error,
         }),
         Poll::Pending => Err(Error::rolled_back(NO_REPLY)),
-    }
+    }?;
+    reply.signature().check_reply(&body, expected).map_err(Error::rolled_back)?;
+    Ok((body, reply.signature().clone()))
 }
 
 const NO_REPLY: &str = "in a transaction a handler must reply before it returns";

@@ -11,8 +11,11 @@ use keyed::Key;
 use crate::collections::owned::{self, Owned};
 use crate::collections::{Handle, Source};
 use crate::error::Error;
+use crate::format::encoding::identity::Place;
+use crate::format::encoding::layout::Layout;
 use crate::format::encoding::unknown::Unknown;
 use crate::format::encoding::{self, Tree, forms};
+use crate::format::registers;
 use crate::format::rows::Expiring;
 use crate::format::rows::collections::Header;
 use crate::format::rows::transactions::Values;
@@ -20,6 +23,7 @@ use crate::format::wire::TURN_BYTES_MAX;
 use crate::kind::AnyKind;
 use crate::server::Server;
 use crate::status::{Problem, REPORTED_MAX};
+use crate::turns::naming;
 
 pub(super) struct Stored {
     /// The key's row, if it has one.
@@ -68,6 +72,17 @@ impl Codec<'_> {
         self.server.encode(self.system, source, form)
     }
 
+    /// The state in postcard, with its layout if the store allows that. Also returns the size of the layout.
+    fn encode_without_names(&mut self, source: &Arc<Source>) -> Result<(Tagged, usize), Error> {
+        let (plain, _) = self.encode(source, None)?;
+        if !source.leader.upgrade().is_some_and(|leader| leader.stores_signatures()) {
+            return Ok((plain, 0));
+        }
+        let stored = Layout::Signature(self.server.signature(self.system)?).attach(&plain);
+        let layout_bytes = naming::size(&stored) - naming::size(&plain);
+        Ok((stored, layout_bytes))
+    }
+
     /// Reads `body` as a state with the tag and version of `like`, and writes it again.
     fn rewrite(&self, like: &Tagged, body: &[u8], form: Form) -> Result<(Bytes, Ignored), String> {
         self.kind.rewrite(self.system, &Tagged { body: Bytes::copy_from_slice(body), ..like.clone() }, form)
@@ -76,7 +91,9 @@ impl Codec<'_> {
     /// Whether a default or an upgrade has added a value that may be another one next time, such as a random id or the time.
     fn is_unsettled(&self, stored: &Tagged, loaded: &Tagged, ignored: &Ignored) -> bool {
         let rewritten = || self.kind.rewrite(self.system, stored, ignored.form).ok().map(|(bytes, _)| bytes);
-        if (encoding::tag_of(stored), stored.version) != (encoding::tag_of(loaded), loaded.version) {
+        if (encoding::tag_of(stored), stored.version) != (encoding::tag_of(loaded), loaded.version)
+            || encoding::has_layout(stored)
+        {
             // An earlier build cannot read the new version, so a mere read stores it only if it must.
             return rewritten().as_deref().map(fingerprint) != rewritten().as_deref().map(fingerprint);
         }
@@ -109,7 +126,7 @@ impl Stored {
                 unknown = Unknown::of(&stored.body, ignored, &rewrite).map_err(Error::rolled_back)?;
                 is_unsettled = codec.is_unsettled(stored, &encoded, ignored);
             }
-            None => {}
+            None => is_unsettled = ignored.lacks_fields,
         }
         let form = unknown.as_ref().map_or(newest, Unknown::form);
         if form != newest {
@@ -124,7 +141,10 @@ impl Stored {
 
     /// About what field names add to a large stored state. A turn that changes nothing may still renew its row.
     pub(super) fn name_bytes(&self) -> usize {
-        let named = self.row.as_ref().filter(|row| encoding::is_named(&row.value));
+        let named = self
+            .row
+            .as_ref()
+            .filter(|row| encoding::is_named(&row.value) || encoding::has_layout(&row.value));
         named.map_or(0, |row| row.value.body.len().saturating_sub(TURN_BYTES_MAX / 2).min(NAME_BYTES_MAX))
     }
 
@@ -155,8 +175,10 @@ impl Stored {
     }
 
     fn change(&self, codec: &mut Codec<'_>, encoded: &Tagged, handles: &[Handle]) -> Result<Change, Error> {
-        let (source, mut value, mut name_bytes) = (&self.collections.source, encoded.clone(), 0);
-        let unknown = self.unknown.as_ref().map(|old| old.carry_into(&encoded.body));
+        let (source, mut value, mut name_bytes) =
+            (&self.collections.source, encoded.clone(), registers::layout_bytes(encoded));
+        let place = if *encoded == self.encoded { Place::Unchanged } else { Place::State };
+        let unknown = self.unknown.as_ref().map(|old| old.carry_into(&encoded.body, place));
         let unknown = unknown.transpose().map_err(Error::rolled_back)?;
         value.body = unknown.as_ref().map_or(value.body, Unknown::encode);
         let mut indexed = self.examine(codec, &mut value, encoded);
@@ -171,11 +193,13 @@ impl Stored {
             && self.has_names
             && unknown.is_none()
             && !owned::is_used(handles)
-            && let Ok((compact, _)) = codec.encode(source, None)
+            && let Ok((compact, layout_bytes)) = codec.encode_without_names(source)
             && let Ok((values, _)) = codec.kind.examine(codec.system, &compact)
         {
-            self.warn_of_no_names();
-            (value, indexed, name_bytes) = (compact, Ok(values), 0);
+            if layout_bytes == 0 {
+                self.warn_of_no_names();
+            }
+            (value, indexed, name_bytes) = (compact, Ok(values), layout_bytes);
         }
         let indexed = indexed.map_err(|unsound| match unsound {
             Unsound::Unreadable(reason) => Error::rolled_back(format_args!(
@@ -196,7 +220,12 @@ impl Stored {
 
     /// Reads a state back, and gives it the other form if it needs that. `known` is the same without unknown fields.
     fn examine(&self, codec: &mut Codec<'_>, value: &mut Tagged, known: &Tagged) -> Result<Values, Unsound> {
-        let examined = codec.kind.examine(codec.system, value);
+        let examined = codec.kind.examine(codec.system, value).and_then(|(values, ignored)| {
+            if ignored.may_differ {
+                codec.server.check_variants(codec.system, &value.body).map_err(Unsound::Unreadable)?;
+            }
+            Ok((values, ignored))
+        });
         let is_final = !self.has_names || (self.unknown.is_some() && self.form == Form::Readable);
         if is_final
             || examined.as_ref().is_ok_and(|(_, ignored)| forms::is_certain(&value.body, self.form, ignored))
@@ -204,8 +233,13 @@ impl Stored {
             return examined.map(|(values, _)| values);
         }
         let source = &self.collections.source;
+        let may_differ = !examined.as_ref().is_ok_and(|(_, ignored)| !ignored.may_differ);
         let mut encode = |form| {
-            codec.encode(source, Some(form)).map(|(state, _)| state.body).map_err(|error| error.to_string())
+            let (state, _) = codec.encode(source, Some(form)).map_err(|error| error.to_string())?;
+            if may_differ {
+                codec.server.check_variants(codec.system, &state.body)?;
+            }
+            Ok(state.body)
         };
         let encoded = forms::Encoded { readable: encode(Form::Readable), compact: encode(Form::Compact) };
         let chosen = encoded

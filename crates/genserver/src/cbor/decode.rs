@@ -1,7 +1,9 @@
 //! From CBOR to serde.
 
+mod buffered;
 mod compound;
 
+use std::alloc::Layout;
 use std::any::type_name;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -11,9 +13,13 @@ use cbor4ii::core::dec::{self, Decode, Reference};
 use cbor4ii::core::types::{Array, Bytes, Map};
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, IgnoredAny, Visitor};
 
+use self::buffered::StandIns;
+pub(super) use self::buffered::{note_error, note_unexpected};
 use self::compound::{Entries, Variant};
 use super::grown::FirstField;
-use super::{Depth, Error, Form, Ignored, NULL, SOME, unmarked};
+use super::numbers::Number;
+use super::outline::{Outline, Reading, Step};
+use super::{Depth, Error, Form, Ignored, NULL, SOME, marks, unmarked};
 
 /// Decodes a whole value, and reports what its type has ignored.
 ///
@@ -60,25 +66,57 @@ pub fn decode_noting_hash_order<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, 
     Ok((value, decoder.has_hash_order == Some(true)))
 }
 
+/// How a `T` reads a value. `None` if it cannot.
+#[must_use]
+pub fn outline_of<T: DeserializeOwned>(cbor: &[u8]) -> Option<Outline> {
+    let outlined = read(cbor, None, |decoder| {
+        decoder.outline = Some(Box::new(Outline::new()));
+        T::deserialize(decoder)
+    });
+    let (_, decoder) = outlined.ok()?;
+    let mut outline = *decoder.outline?;
+    outline.depends_on_form = decoder.was_asked.get();
+    Some(outline)
+}
+
 /// A value from JSON has no mark. So one that does not fit the compact form is also tried in the readable one.
 fn read<'de, T>(
     cbor: &'de [u8],
     has_hash_order: Option<bool>,
     deserialize: fn(&mut Decoder<'de>) -> Result<T, Error>,
 ) -> Result<(T, Decoder<'de>), Error> {
-    let attempt = |form| {
-        let mut decoder = Decoder { has_hash_order, ..Decoder::new(unmarked(cbor)) };
+    let attempt = |form, stand_ins| {
+        let mut decoder = Decoder { has_hash_order, stand_ins, ..Decoder::new(unmarked(cbor)) };
         decoder.ignored.form = form;
         (deserialize(&mut decoder).and_then(|value| decoder.end().map(|()| value)), decoder)
     };
-    let (mut result, mut decoder) = attempt(Form::of(cbor));
+    let (mut result, mut decoder) = attempt(Form::of(cbor), StandIns::default());
     if result.is_err() && decoder.ignored.form == Form::Compact && decoder.was_asked.get() {
-        let (again, further) = attempt(Form::Readable);
+        let (again, further) = attempt(Form::Readable, StandIns::default());
         if again.is_ok() || further.rest.len() < decoder.rest.len() {
             (result, decoder) = (again, further);
         }
     }
+    let Ignored { may_differ, ref marked, form, .. } = decoder.ignored;
+    if result.is_ok() && may_differ && (decoder.has_bytes_like_text || !marked.is_empty()) {
+        return buffered::settle((result, decoder), &|stand_ins| attempt(form, stand_ins));
+    }
     result.map(|value| (value, decoder))
+}
+
+/// What a type asks for when it reads a value in the compact form, until its first error.
+#[derive(Default)]
+pub(super) struct Expected {
+    /// The types of the integers and booleans.
+    pub(super) integers: Vec<&'static str>,
+    /// A struct has its fields in another order than the value.
+    pub(super) has_other_order: bool,
+}
+
+pub(super) fn expected<T: DeserializeOwned>(cbor: &[u8]) -> Expected {
+    let mut decoder = Decoder { expected: Some(Expected::default()), ..Decoder::new(cbor) };
+    drop(T::deserialize(&mut decoder));
+    decoder.expected.unwrap_or_default()
 }
 
 /// Reads one text after the other.
@@ -98,6 +136,13 @@ struct Decoder<'de> {
     was_asked: Cell<bool>,
     /// The key of a map is being read, which JSON can write only as a text.
     is_in_key: bool,
+    /// `None` if nobody asks.
+    expected: Option<Expected>,
+    stand_ins: StandIns,
+    /// serde's buffer has got bytes that a string would accept.
+    has_bytes_like_text: bool,
+    /// `None` if nobody asks.
+    outline: Option<Box<Outline>>,
 }
 
 impl<'de> dec::Read<'de> for Decoder<'de> {
@@ -132,6 +177,10 @@ impl<'de> Decoder<'de> {
             has_hash_order: None,
             was_asked: Cell::new(false),
             is_in_key: false,
+            expected: None,
+            stand_ins: StandIns::default(),
+            has_bytes_like_text: false,
+            outline: None,
         }
     }
 
@@ -149,9 +198,21 @@ impl<'de> Decoder<'de> {
     }
 
     #[inline]
-    fn scalar<T: Decode<'de> + std::str::FromStr>(&mut self, expected: &'static str) -> Result<T, Error> {
+    fn scalar<T: Decode<'de> + std::str::FromStr + ToString>(
+        &mut self,
+        expected: &'static str,
+    ) -> Result<T, Error> {
+        if let Some(Expected { integers, .. }) = &mut self.expected {
+            integers.push(expected);
+        }
         if self.is_in_key && self.major() == Some(TEXT) {
-            return self.item::<&str>(expected)?.parse().map_err(|_| mismatch(expected));
+            // Otherwise "7" and "007" would become one key.
+            let text = self.item::<&str>(expected)?;
+            return text
+                .parse()
+                .ok()
+                .filter(|key: &T| key.to_string() == text)
+                .ok_or_else(|| mismatch(expected));
         }
         self.item(expected)
     }
@@ -188,6 +249,28 @@ impl<'de> Decoder<'de> {
         value
     }
 
+    #[inline]
+    fn note(&mut self, note: impl FnOnce(&mut Outline)) {
+        if let Some(outline) = &mut self.outline {
+            note(outline);
+        }
+    }
+
+    /// Like [`inner`](Self::inner), for a part that has its own place in the outline.
+    #[inline]
+    fn child<T>(
+        &mut self,
+        step: Step<'_>,
+        read: impl FnOnce(&mut Self) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.depth.enter()?;
+        self.note(|outline| outline.enter(step, size_of::<T>()));
+        let value = read(self);
+        self.note(Outline::leave);
+        self.depth.leave();
+        value
+    }
+
     /// `of_struct` has the name and the fields of a struct.
     fn entries<'a>(
         &'a mut self,
@@ -203,32 +286,57 @@ impl<'de> Decoder<'de> {
         Ok(Entries::new(self, left, of_struct))
     }
 
-    /// A value that came as JSON may have an integer in its place.
-    fn float(&mut self) -> Result<f64, Error> {
+    /// A value that came as JSON may have an integer in the place of a float.
+    fn number(&mut self) -> Result<Number, Error> {
         match (self.major(), self.rest.first()) {
-            (_, Some(&F32)) => self.item::<f32>("a float").map(f64::from),
-            (Some(UNSIGNED | NEGATIVE), _) => match self.item::<i64>("a float")? {
-                integer if integer.unsigned_abs() <= 1 << f64::MANTISSA_DIGITS => Ok(integer as f64),
-                _ => Err(mismatch("a float")),
-            },
-            _ => self.item("a float"),
+            (_, Some(&F32)) => self.item::<f32>("a float").map(Number::from),
+            (Some(UNSIGNED | NEGATIVE), _) => self.item::<i128>("a float").map(Number::from),
+            _ => self.item::<f64>("a float").map(Number::from),
         }
     }
 
-    /// Another number fits if it keeps all its decimal digits, as `0.1` in JSON does.
-    fn short_float(&mut self) -> Result<f32, Error> {
-        if self.rest.first() == Some(&F32) {
-            return self.item("`f32`");
+    fn marked_text(&mut self) -> Result<&'de str, Error> {
+        let text: &str = self.item("`&str`")?;
+        self.ignored.marked.insert(text.to_owned());
+        Ok(text)
+    }
+
+    /// Reads an item as the type that it has in CBOR.
+    fn untyped<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        match (self.major(), self.rest.first().copied()) {
+            (Some(UNSIGNED), _) => self.deserialize_u64(visitor),
+            (Some(NEGATIVE), _) | (_, Some(BIG_NEGATIVE)) => {
+                let number = self.item::<i128>("`i128`")?;
+                match i64::try_from(number) {
+                    Ok(small) => visitor.visit_i64(small),
+                    Err(_) => visitor.visit_i128(number),
+                }
+            }
+            (_, Some(BIG_UNSIGNED)) => self.deserialize_u128(visitor),
+            (Some(BYTES), _) => self.deserialize_bytes(visitor),
+            (_, Some(marks::HEAD)) => visitor.visit_borrowed_str(self.marked_text()?),
+            (Some(TEXT), _) => self.deserialize_str(visitor),
+            (Some(LIST), _) => self.deserialize_seq(visitor),
+            (Some(MAP), _) => self.deserialize_map(visitor),
+            _ if self.rest.starts_with(SOME) => self.deserialize_option(visitor),
+            (_, Some(NULL)) => self.deserialize_unit(visitor),
+            (_, Some(F32)) => self.deserialize_f32(visitor),
+            (_, Some(F64)) => self.deserialize_f64(visitor),
+            _ => self.deserialize_bool(visitor),
         }
-        let long = self.float()?;
-        let digits = long.to_string();
-        digits.parse().ok().filter(|short: &f32| short.to_string() == digits).ok_or_else(|| mismatch("`f32`"))
     }
 }
 
 #[cold]
 fn mismatch(expected: &str) -> Error {
     Error::new(format_args!("the value does not fit {expected}"))
+}
+
+#[cold]
+fn lacks_option(type_name: &str) -> Error {
+    Error::new(format_args!(
+        "`Some(None)` does not fit `{type_name}`: keep both options, and give a `deserialize_with` its `serialize_with`"
+    ))
 }
 
 macro_rules! items {
@@ -273,10 +381,19 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     same! {
         deserialize_char() => deserialize_str;
         deserialize_string() => deserialize_str;
-        deserialize_identifier() => deserialize_str;
         deserialize_byte_buf() => deserialize_bytes;
         deserialize_unit_struct(&'static str) => deserialize_unit;
-        deserialize_tuple(usize) => deserialize_seq;
+    }
+
+    /// Only a struct that is read as a map asks the decoder itself for its names.
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.note(Outline::untype_parent);
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
+        self.note(|outline| outline.read_as(Reading::Tuple));
+        self.deserialize_seq(visitor)
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
@@ -286,6 +403,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         self.ignored.lacks_fields |= Array::len(&mut Decoder::new(self.rest)).ok() != Some(Some(length));
+        self.note(|outline| outline.read_struct(Reading::Tuple, &[], Some(Layout::new::<V::Value>())));
         self.deserialize_seq(visitor)
     }
 
@@ -295,36 +413,19 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
             return Err(Error::new("the value is nested too deeply to be read without its type"));
         }
         (self.ignored.is_partial, self.untyped_levels) = (true, self.untyped_levels + 1);
-        let value = match (self.major(), self.rest.first().copied()) {
-            (Some(UNSIGNED), _) => self.deserialize_u64(visitor),
-            (Some(NEGATIVE), _) | (_, Some(BIG_NEGATIVE)) => {
-                let number = self.item::<i128>("`i128`")?;
-                match i64::try_from(number) {
-                    Ok(small) => visitor.visit_i64(small),
-                    Err(_) => visitor.visit_i128(number),
-                }
-            }
-            (_, Some(BIG_UNSIGNED)) => self.deserialize_u128(visitor),
-            (Some(BYTES), _) => self.deserialize_bytes(visitor),
-            (Some(TEXT), _) => self.deserialize_str(visitor),
-            (Some(LIST), _) => self.deserialize_seq(visitor),
-            (Some(MAP), _) => self.deserialize_map(visitor),
-            _ if self.rest.starts_with(SOME) => self.deserialize_option(visitor),
-            (_, Some(NULL)) => self.deserialize_unit(visitor),
-            (_, Some(F32)) => self.deserialize_f32(visitor),
-            (_, Some(F64)) => self.deserialize_f64(visitor),
-            _ => self.deserialize_bool(visitor),
-        };
+        self.note(|outline| outline.read_as(Reading::Untyped));
+        let value =
+            if buffered::is_buffer::<V::Value>() { self.buffer(visitor) } else { self.untyped(visitor) };
         self.untyped_levels -= 1;
         value
     }
 
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_f32(self.short_float()?)
+        visitor.visit_f32(self.number()?.to_f32().ok_or_else(|| mismatch("`f32`"))?)
     }
 
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_f64(self.float()?)
+        visitor.visit_f64(self.number()?.to_f64().ok_or_else(|| mismatch("a float"))?)
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -339,8 +440,10 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         if self.skip(&[NULL]) {
             return visitor.visit_none();
         }
-        self.skip(SOME);
-        self.inner(|decoder| visitor.visit_some(decoder))
+        let holds_none = self.skip(SOME) && self.rest.starts_with(&[NULL]);
+        self.ignored.may_differ |= holds_none;
+        let value = self.inner(|decoder| visitor.visit_some(decoder));
+        value.map_err(|error| if holds_none { lacks_option(type_name::<V::Value>()) } else { error })
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -378,6 +481,10 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        // A variant has no name, and the size of its enum.
+        self.note(|outline| {
+            outline.read_struct(Reading::Struct, fields, (!name.is_empty()).then(Layout::new::<V::Value>))
+        });
         let mut entries = self.entries(MAP, Some((name, fields)))?;
         let value = visitor.visit_map(&mut entries)?;
         entries.end().map(|()| value)
@@ -390,7 +497,17 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         let has_contents = self.skip(&[MAP_OF_ONE]);
-        visitor.visit_enum(Variant { name: self.item("an enum")?, decoder: self, has_contents })
+        let name = self.item("an enum")?;
+        self.note(|outline| {
+            if type_name::<V>().contains("AdjacentlyTagged") {
+                outline.untype_parent();
+            }
+            outline.read_as(Reading::Enum);
+            outline.enter(Step::Name(name), 0);
+        });
+        let value = visitor.visit_enum(Variant { name, decoder: &mut *self, has_contents });
+        self.note(Outline::leave);
+        value
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

@@ -8,10 +8,19 @@
 
 mod decode;
 mod encode;
+#[cfg(feature = "cbor")]
+#[doc(hidden)]
+pub mod exact_json;
 mod grown;
+mod marks;
+mod numbers;
 mod order;
+#[doc(hidden)]
+pub mod outline;
+mod parts;
 #[cfg(feature = "cbor")]
 mod unknown_field;
+mod variants;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,8 +28,14 @@ use std::fmt;
 use bytes::Bytes;
 use netcore::input::quote::shortened;
 
+#[doc(hidden)]
+pub use self::decode::outline_of;
 pub use self::decode::{decode, decode_grown, decode_noting_hash_order};
+#[doc(hidden)]
+pub use self::encode::encode_unread;
 pub use self::encode::{encode, encode_as, encode_sorted};
+#[doc(hidden)]
+pub use self::marks::Marked;
 #[doc(hidden)]
 pub use self::order::fingerprint;
 pub(crate) use self::order::{exact_length, is_hashed, needs_sorting, sort_items};
@@ -29,10 +44,13 @@ pub(crate) use self::unknown_field::unknown_argument;
 #[cfg(feature = "cbor")]
 #[doc(hidden)]
 pub use self::unknown_field::unknown_field;
+pub(crate) use self::variants::Symmetry;
+#[doc(hidden)]
+pub use self::variants::{Variants, check_variants, check_variants_in};
 use crate::message::Wire;
 use crate::remote::body;
 use crate::remote::value::Purpose;
-pub use crate::remote::value::in_body;
+pub use crate::remote::value::{as_body, in_body};
 
 /// What a type learns when it asks whether the format is human-readable. `Uuid` and `IpAddr` are then texts, as in JSON.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -78,9 +96,21 @@ pub struct Ignored {
     pub lacks_fields: bool,
     /// If `is_partial`, the text keys of all maps that were not read as structs, one after the other in CBOR.
     map_keys: Vec<u8>,
+    /// serde has chosen the type of a part by its contents, as for an untagged enum. So that may not be the type that was written.
+    pub may_differ: bool,
+    /// The texts that their writer has marked as no strings, in the parts that were read without their types.
+    #[doc(hidden)]
+    pub marked: BTreeSet<String>,
+    /// The numbers in such a part that a float may not hold.
+    buffered_numbers: BTreeSet<numbers::Number>,
 }
 
 impl Ignored {
+    /// Whether a field with a value may have been ignored.
+    pub(crate) fn may_have_dropped(&self) -> bool {
+        self.with_value.is_some() || !self.map_keys.is_empty()
+    }
+
     /// Whether the type has certainly read all fields.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -113,6 +143,7 @@ impl Transcoder {
             to_cbor: |postcard, form| encode_as(&body::decode_here::<M>(postcard).ok()?, form).ok(),
             to_postcard: |cbor| {
                 let (message, ignored) = decode::<M>(cbor)?;
+                ignored.check_numbers(&message)?;
                 Ok((body::encode_value(&message, Purpose::Commit, None)?, ignored))
             },
         }
@@ -141,7 +172,19 @@ impl Transcoder {
 impl Error {
     #[cold]
     pub(crate) fn new(reason: impl fmt::Display) -> Self {
+        decode::note_error();
         Self(Box::new((Vec::new(), shortened(&reason.to_string()))))
+    }
+
+    #[cold]
+    fn other_variant(type_name: &str) -> Self {
+        Self::new(format_args!("`{}` {OTHER_VARIANT}", type_name.trim_start_matches('&')))
+    }
+
+    /// Whether the value would be read as another variant than was written.
+    #[must_use]
+    pub fn is_other_variant(&self) -> bool {
+        self.0.1.ends_with(OTHER_VARIANT)
     }
 
     #[cold]
@@ -175,11 +218,13 @@ impl serde::de::Error for Error {
         Self::new(reason)
     }
 
-    fn invalid_type(_: serde::de::Unexpected<'_>, expected: &dyn serde::de::Expected) -> Self {
+    fn invalid_type(item: serde::de::Unexpected<'_>, expected: &dyn serde::de::Expected) -> Self {
+        decode::note_unexpected(item, false);
         Self::new(format_args!("the value has another type than {expected}"))
     }
 
-    fn invalid_value(_: serde::de::Unexpected<'_>, expected: &dyn serde::de::Expected) -> Self {
+    fn invalid_value(item: serde::de::Unexpected<'_>, expected: &dyn serde::de::Expected) -> Self {
+        decode::note_unexpected(item, true);
         Self::new(format_args!("the value does not fit {expected}"))
     }
 }
@@ -230,6 +275,9 @@ const BREAK: u8 = 0xFF;
 /// The tag before the contents of a `Some` that would otherwise be read as a `None`. No other value has it, so it is
 /// recognised without a type too.
 const SOME: &[u8] = b"\xDAsome";
+
+const OTHER_VARIANT: &str = "would be read as another variant than was written: declare the narrower variant of an untagged \
+    enum first, or remove `untagged` or `flatten`";
 
 const LEVELS_MAX: usize = 8_192;
 const SHALLOW: usize = 16;

@@ -197,10 +197,14 @@ struct Flush;
 struct Dismiss;
 
 pub(crate) fn kind(definition: Arc<Definition>) -> durable::Kind<Server> {
+    // No code of the user's computes these indexes, so a deploy of the same release leaves them as they are.
+    let release = env!("CARGO_PKG_VERSION");
     durable::Kind::new(|_| Server::default())
-        .index(BY_STATUS, |run: &Server| Some((run.status()?, time(run.started_ms))))
-        .index(BY_LABEL, |run: &Server| run.label.clone().map(|(label, since_ms)| (label, time(since_ms))))
-        .index(WARNING_INDEX, |run: &Server| {
+        .index_with_revision(BY_STATUS, release, |run: &Server| Some((run.status()?, time(run.started_ms))))
+        .index_with_revision(BY_LABEL, release, |run: &Server| {
+            run.label.clone().map(|(label, since_ms)| (label, time(since_ms)))
+        })
+        .index_with_revision(WARNING_INDEX, release, |run: &Server| {
             run.checks.warning.clone().map(|warning| (time(warning.at_ms), warning.text))
         })
         .idle(IDLE)
@@ -218,6 +222,8 @@ pub(crate) fn start_keeper(definition: &Arc<Definition>) {
 
 impl Wire for Server {
     const TAG: &'static str = "workflow.run";
+    /// Its skipped fields keep track of its function, which a rejected request must not end.
+    const SKIPPED_DATA: genserver::__private::SkippedData = genserver::__private::SkippedData::None;
 }
 
 impl Server {

@@ -5,6 +5,7 @@ use genserver::cbor::{self, Form, Ignored, fingerprint};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::identity::Place;
 use super::unknown::Unknown;
 use super::{decode, decode_noting};
 
@@ -18,10 +19,13 @@ pub(crate) type Rewrite<'a> = dyn Fn(&[u8], Form) -> Result<(Bytes, Ignored), St
 /// The reason why it cannot be stored.
 pub fn write<T: Serialize + DeserializeOwned>(value: &T, newest: Form) -> Result<Bytes, String> {
     let bytes = encode_as(value, newest)?;
-    if decode_noting::<T>(&bytes).is_ok_and(|(_, ignored)| is_certain(&bytes, newest, &ignored)) {
+    if let Ok((read, ignored)) = decode_noting::<T>(&bytes)
+        && is_certain(&bytes, newest, &ignored)
+        && (!ignored.may_differ || cbor::check_variants(value, &read).is_ok())
+    {
         return Ok(bytes);
     }
-    Encoded { readable: encode_as(value, Form::Readable), compact: encode_as(value, Form::Compact) }
+    Encoded { readable: unchanged_as(value, Form::Readable), compact: unchanged_as(value, Form::Compact) }
         .choose(newest, &rewrite::<T>)
 }
 
@@ -31,13 +35,22 @@ pub fn write<T: Serialize + DeserializeOwned>(value: &T, newest: Form) -> Result
 ///
 /// Also if it is not clear where such a field belongs.
 pub fn replace<T: Serialize + DeserializeOwned>(old: &[u8], new: &T, newest: Form) -> Result<Bytes, String> {
+    replace_at(Place::State, old, new, newest)
+}
+
+pub(crate) fn replace_at<T: Serialize + DeserializeOwned>(
+    place: Place,
+    old: &[u8],
+    new: &T,
+    newest: Form,
+) -> Result<Bytes, String> {
     let (_, ignored) = decode_noting::<T>(old)?;
     let Some(unknown) = Unknown::of(old, &ignored, &rewrite::<T>)? else { return write(new, newest) };
     let changed = match unknown.form() {
         Form::Compact => write(new, Form::Compact)?,
-        Form::Readable => encode_as(new, Form::Readable)?,
+        Form::Readable => unchanged_as(new, Form::Readable)?,
     };
-    let full = unknown.carry_into(&changed)?.encode();
+    let full = unknown.carry_into(&changed, place)?.encode();
     decode::<T>(&full).map(|_| full)
 }
 
@@ -54,6 +67,12 @@ fn encode_as<T: Serialize>(value: &T, form: Form) -> Result<Bytes, String> {
     cbor::encode_sorted(value, form).map(Bytes::from).map_err(|error| error.to_string())
 }
 
+/// Fails if it would be read as another variant.
+fn unchanged_as<T: Serialize + DeserializeOwned>(value: &T, form: Form) -> Result<Bytes, String> {
+    let bytes = encode_as(value, form)?;
+    cbor::check_variants_in(value, &bytes).map(|()| bytes).map_err(|error| error.to_string())
+}
+
 /// Whether a value that was written in the form `newest`, and has been read back, needs no [choice](Encoded::choose).
 pub(crate) fn is_certain(bytes: &[u8], newest: Form, ignored: &Ignored) -> bool {
     let is_same_in_both_forms = newest == Form::Readable && Form::of(bytes) == Form::Compact;
@@ -65,7 +84,7 @@ pub(crate) fn is_bloated(bytes: &[u8]) -> bool {
     Form::of(bytes) == Form::Readable && bytes.len() > READABLE_BYTES_MAX
 }
 
-/// One value in both forms.
+/// One value in both forms. A form that would give it another variant is an error.
 pub(crate) struct Encoded {
     pub(crate) readable: Result<Bytes, String>,
     pub(crate) compact: Result<Bytes, String>,
@@ -102,7 +121,7 @@ impl Encoded {
             (Form::Compact, Ok(Reads::Same(_)), _) => Err(NEEDS_READABLE.to_owned()),
             // Its type changes what it reads in any form.
             (Form::Readable, Ok(Reads::Changed(bytes)), _) | (_, _, Ok(Reads::Changed(bytes))) => Ok(bytes),
-            (Form::Readable, Err(reason), _) | (Form::Compact, _, Err(reason)) => Err(reason),
+            (_, Err(reason), _) | (Form::Compact, _, Err(reason)) => Err(reason),
         }
     }
 }

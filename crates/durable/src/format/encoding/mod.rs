@@ -4,16 +4,22 @@
 //! store, and for a value that does not work with names. A suffix of the tag marks a body in CBOR. Rows and events are always in CBOR.
 
 mod aliases;
+pub(crate) mod defaults;
 pub(crate) mod forms;
+pub(crate) mod identity;
+pub(crate) mod key_type;
+pub(crate) mod keys;
+pub(crate) mod layout;
 pub(crate) mod ordered;
+pub(crate) mod outlined;
 pub(crate) mod sorting;
-mod tool_keys;
+pub(crate) mod tool_keys;
 pub(crate) mod unknown;
-pub(crate) mod unsorted;
 mod value;
 
 use bytes::Bytes;
 use genserver::cbor::{self, Form, Ignored};
+use genserver::signature::Signature;
 use genserver::{System, Tagged, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -31,9 +37,16 @@ pub(crate) fn is_named(stored: &Tagged) -> bool {
     stored.tag.ends_with(NAMED)
 }
 
+pub(crate) fn has_layout(stored: &Tagged) -> bool {
+    stored.tag.ends_with(layout::WITH_LAYOUT)
+}
+
 /// The tag of a stored value's type.
 pub(crate) fn tag_of(stored: &Tagged) -> &str {
-    stored.tag.strip_suffix(NAMED).unwrap_or(&stored.tag)
+    [NAMED, layout::WITH_LAYOUT]
+        .iter()
+        .find_map(|suffix| stored.tag.strip_suffix(suffix))
+        .unwrap_or(&stored.tag)
 }
 
 /// A stored state or message without its type. `None` if it is in postcard.
@@ -42,12 +55,13 @@ pub(crate) fn tree_of(stored: &Tagged) -> Option<Tree> {
 }
 
 /// A message or a register's value as it travels, checked to read back.
-pub(crate) fn body<T: Wire>(system: &System, value: &T) -> Result<Tagged, String> {
+pub(crate) fn body<T: Wire>(system: &System, value: &T) -> Result<(Tagged, Signature), String> {
     // postcard has no limit on depth of its own.
     encode(value)?;
-    let body =
-        system.encode_stored(value).map_err(|error| format!("`{}` cannot be stored: {error}", T::TAG))?;
-    Ok(Tagged { tag: T::TAG.to_owned(), version: T::VERSION, body })
+    let (body, signature) = system
+        .encode_stored_signed(value)
+        .map_err(|error| format!("`{}` cannot be stored: {error}", T::TAG))?;
+    Ok((Tagged { tag: T::TAG.to_owned(), version: T::VERSION, body }, signature))
 }
 
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {

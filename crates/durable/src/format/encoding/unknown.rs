@@ -7,10 +7,12 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
+use genserver::cbor::outline::Outline;
 use genserver::cbor::{Form, Ignored};
 
 use super::forms::Rewrite;
-use super::{Tree, aliases, decode};
+use super::identity::{self, Identity, Place, Typed};
+use super::{Tree, aliases, decode, outlined};
 
 /// A value with unknown fields.
 #[derive(Debug)]
@@ -21,6 +23,7 @@ pub(crate) struct Unknown {
     full: Tree,
     /// It stays, because the unknown fields cannot be converted without their types.
     form: Form,
+    typed: Typed,
 }
 
 /// The same part of [`Unknown::known`] and of [`Unknown::full`].
@@ -62,7 +65,18 @@ impl Unknown {
             }
             full = names.grafted(&stored, &known);
         }
-        Ok((full != known).then_some(Self { known, full, form }))
+        let mut parts = Vec::new();
+        with_unknown((&known, &full), &mut parts);
+        let reads = |trial: &Tree| rewrite(&[form.mark(), &trial.encode()].concat(), form).is_ok();
+        let typed = identity::typed(parts.into_iter().map(|(known, _)| known), &known, reads);
+        Ok((full != known).then_some(Self { known, full, form, typed }))
+    }
+
+    /// Like [`of`](Self::of) without the type. It finds none in untyped parts.
+    pub(crate) fn outlined(mut full: Tree, outline: &Outline, form: Form) -> Option<Self> {
+        let mut typed = Typed::new();
+        let known = outlined::separate(&mut full, outline.whole(), &mut typed);
+        (full != known).then_some(Self { known, full, form, typed })
     }
 
     pub(crate) fn form(&self) -> Form {
@@ -70,25 +84,27 @@ impl Unknown {
     }
 
     /// Puts the unknown fields into a changed value. It fails if it cannot tell which struct a field belongs to.
-    pub(crate) fn carry_into(&self, changed: &[u8]) -> Result<Self, String> {
+    pub(crate) fn carry_into(&self, changed: &[u8], place: Place) -> Result<Self, String> {
         let (known, mut carry) = (decode::<Tree>(changed)?, Carry::default());
-        let mut full = carry.whole(self, &known);
+        let mut full = carry.whole(self, &known, place);
         // What is no longer at its place may be elsewhere, unchanged.
         let mut left: HashMap<_, _> = carry.removed.iter().chain(&carry.changed).copied().collect();
         let mut moved = HashMap::new();
         each_part(&known, &mut |part| moved.extend(left.remove_entry(part)));
         if !moved.is_empty() {
             carry = Carry { moved, ..Carry::default() };
-            full = carry.whole(self, &known);
+            full = carry.whole(self, &known, place);
         }
         let is_lost = |(known, full): &&Old<'_>| {
             !carry.arrived.contains(&std::ptr::from_ref(*full)) && carry.added.contains(&shape(known))
         };
-        match carry.removed.iter().chain(&carry.doubtful).filter(is_lost).find_map(|old| own_field(*old)) {
+        let lost = carry.removed.iter().chain(&carry.doubtful).filter(is_lost);
+        match lost.chain(&carry.replaced).find_map(|old| own_field(*old)) {
             Some(name) => Err(format!(
-                "another build has stored the field `{name}`, and this one cannot keep it through this change"
+                "another build has stored the field `{name}`, and this one cannot keep it through this change, \
+                 which may move or replace its struct: use a build that has the field, or remove the struct first"
             )),
-            None => Ok(Self { known, full, form: self.form }),
+            None => Ok(Self { known, full, form: self.form, typed: self.typed.clone() }),
         }
     }
 
@@ -333,6 +349,9 @@ struct Carry<'a> {
     changed: Vec<Old<'a>>,
     /// Those of them that have so little in common with their old contents that they may be other values.
     doubtful: Vec<Old<'a>>,
+    /// Those of them whose place another struct may have taken.
+    replaced: Vec<Old<'a>>,
+    typed: Typed,
     /// The parts that have moved.
     arrived: HashSet<*const Tree>,
     /// The types of the structs that continue no old one.
@@ -340,14 +359,15 @@ struct Carry<'a> {
 }
 
 impl<'a> Carry<'a> {
-    fn whole(&mut self, old: &'a Unknown, changed: &Tree) -> Tree {
+    fn whole(&mut self, old: &'a Unknown, changed: &Tree, place: Place) -> Tree {
+        self.typed.clone_from(&old.typed);
         let mut full = changed.clone();
-        self.part(Some((&old.known, &old.full)), &mut full);
+        self.part(Some((&old.known, &old.full)), &mut full, place);
         full
     }
 
     /// `old` is what was at the place of `new`.
-    fn part(&mut self, old: Option<Old<'a>>, new: &mut Tree) {
+    fn part(&mut self, old: Option<Old<'a>>, new: &mut Tree, place: Place) {
         if let Some((_, full)) = old.filter(|(known, _)| *known == new) {
             return new.clone_from(full);
         }
@@ -361,7 +381,11 @@ impl<'a> Carry<'a> {
         let old = old.filter(|(known, _)| !self.moved.contains_key(known));
         match (old, new) {
             (Some(old @ (Tree::Map(known), Tree::Map(full))), Tree::Map(new)) => {
+                let identity = identity::compare(known, new, place, &self.typed);
+                let inner =
+                    if identity == Identity::Other { Place::InOther } else { place.with(Place::Field) };
                 if full.len() > known.len() {
+                    self.replaced.extend((identity != Identity::Same).then_some(old));
                     self.changed.push(old);
                     let same = known.iter().filter(|field| new.contains(field)).count();
                     self.doubtful.extend((same * 2 < known.len()).then_some(old));
@@ -370,7 +394,7 @@ impl<'a> Carry<'a> {
                 for (key, value) in &mut *new {
                     let at: Option<usize> = places.remove(key);
                     at.into_iter().for_each(|at| key.clone_from(&full[at].0));
-                    self.part(at.map(|at| (&known[at].1, &full[at].1)), value);
+                    self.part(at.map(|at| (&known[at].1, &full[at].1)), value, inner);
                 }
                 for at in BTreeSet::from_iter(places.into_values()) {
                     with_unknown((&known[at].1, &full[at].1), &mut self.removed);
@@ -381,10 +405,11 @@ impl<'a> Carry<'a> {
             }
             (Some((Tree::List(known), Tree::List(full))), Tree::List(new)) => {
                 let pairs = Pairs::of_changed(&Vec::from_iter(known), &Vec::from_iter(&*new));
+                let inner = place.with(Place::Element);
                 for (from, to) in pairs.found {
-                    self.part(Some((&known[from], &full[from])), &mut new[to]);
+                    self.part(Some((&known[from], &full[from])), &mut new[to], inner);
                 }
-                pairs.new.into_iter().for_each(|to| self.part(None, &mut new[to]));
+                pairs.new.into_iter().for_each(|to| self.part(None, &mut new[to], inner));
                 pairs
                     .old
                     .into_iter()
@@ -394,8 +419,10 @@ impl<'a> Carry<'a> {
                 old.into_iter().for_each(|old| with_unknown(old, &mut self.removed));
                 self.added.extend(matches!(new, Tree::Map(_)).then(|| shape(new)));
                 match new {
-                    Tree::List(items) => items.iter_mut().for_each(|item| self.part(None, item)),
-                    Tree::Map(entries) => entries.iter_mut().for_each(|(_, value)| self.part(None, value)),
+                    Tree::List(items) => items.iter_mut().for_each(|item| self.part(None, item, place)),
+                    Tree::Map(entries) => {
+                        entries.iter_mut().for_each(|(_, value)| self.part(None, value, place))
+                    }
                     _ => {}
                 }
             }

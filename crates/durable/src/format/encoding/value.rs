@@ -1,11 +1,11 @@
 //! Stored values without their types.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::{self, Write as _};
 use std::hash::{Hash, Hasher};
 use std::str::FromStr;
 
-use genserver::cbor::Form;
+use genserver::cbor::{self, Form, exact_json};
 use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -14,7 +14,8 @@ use super::tool_keys;
 
 /// Any stored value, for tools that do not have its type. It is displayed as JSON, and parsed from JSON.
 ///
-/// Integers keep all their digits. Bytes are displayed as a list of numbers, and a key that is not a string as its own JSON text.
+/// Parsing rejects a number that it would round, and a field that is given twice. Integers keep all their digits.
+/// Bytes are displayed as a list of numbers, and a key that is not a string as its own JSON text.
 ///
 /// ```
 /// let value: durable::Value = r#"{"cents": 18446744073709551615, "tags": ["new"]}"#.parse()?;
@@ -26,6 +27,8 @@ pub struct Value {
     tree: Tree,
     /// In which it was stored. A copy must keep that, because only a type can convert an id or an address.
     form: Form,
+    /// The texts that its writer has marked as no strings.
+    marked: BTreeSet<String>,
 }
 
 /// Why a text is no [`Value`].
@@ -54,19 +57,32 @@ impl Value {
     /// Like `parse`, and integers may have 128 bits.
     #[doc(hidden)]
     pub fn parse_exact(json: &str) -> Result<Self, ValueError> {
-        Self::parse_key(json, None)
-    }
-
-    /// Parses the key of a map or an index, or its first elements. It gets the kinds of element that a `stored` key has.
-    #[doc(hidden)]
-    pub fn parse_key(json: &str, stored: Option<&Self>) -> Result<Self, ValueError> {
         let invalid = |error: serde_json::Error| ValueError(error.to_string());
         // This one limits the depth.
         serde_json::from_str::<Tree>(json).map_err(invalid)?;
-        let json = serde_json::from_str(json).map_err(invalid)?;
-        let tree = stored.map_or_else(|| Tree::of_json(json), |stored| tool_keys::like(json, &stored.tree));
-        let tree = tree.ok_or_else(|| ValueError("an integer has more than 128 bits".to_owned()))?;
-        Ok(Self { tree, form: Form::Compact })
+        exact_json::check_untyped(json).map_err(ValueError)?;
+        let tree = Tree::of_json(serde_json::from_str(json).map_err(invalid)?);
+        tree.map(Self::of_tree).ok_or_else(|| ValueError("an integer has more than 128 bits".to_owned()))
+    }
+
+    /// Parses the elements of a key, as the type of a `stored` key.
+    #[doc(hidden)]
+    pub fn parse_key(json: &str, stored: Option<&Self>) -> Result<Self, ValueError> {
+        tool_keys::read(json, tool_keys::Role::Bound, stored.cloned().as_slice()).map_err(ValueError)
+    }
+
+    /// Decodes a value that will be stored again for a reader with its type, and keeps the marks of its texts.
+    #[doc(hidden)]
+    pub fn copy_of(cbor: &[u8]) -> Result<Self, cbor::Error> {
+        cbor::decode(cbor).map(|(value, ignored)| Self { marked: ignored.marked, ..value })
+    }
+
+    pub(super) fn of_tree(tree: Tree) -> Self {
+        Self { tree, form: Form::Compact, marked: BTreeSet::new() }
+    }
+
+    pub(super) fn tree(&self) -> &Tree {
+        &self.tree
     }
 
     /// A stored key as its type would write it in JSON, which [`parse_key`](Self::parse_key) reads.
@@ -100,10 +116,15 @@ impl Tree {
 
     /// Whether it has a field or an element that `stored` lacks, other than a zero or an empty one. Only a default can have added that.
     pub(crate) fn adds_to(&self, stored: &Self) -> bool {
+        self.additions(stored).next().is_some()
+    }
+
+    /// The scalars for which [`adds_to`](Self::adds_to) holds, in no order.
+    pub(super) fn additions<'a>(&'a self, stored: &'a Self) -> impl Iterator<Item = &'a Self> {
         let mut counts = HashMap::<&Self, isize>::new();
         self.each_scalar(&mut |scalar| *counts.entry(scalar).or_default() += 1);
         stored.each_scalar(&mut |scalar| *counts.entry(scalar).or_default() -= 1);
-        counts.values().any(|count| *count > 0)
+        counts.into_iter().filter(|(_, count)| *count > 0).map(|(scalar, _)| scalar)
     }
 
     fn each_scalar<'a>(&'a self, visit: &mut impl FnMut(&'a Self)) {
@@ -151,9 +172,10 @@ impl FromStr for Value {
 
     fn from_str(json: &str) -> Result<Self, ValueError> {
         let tree = serde_json::from_str(json).map_err(|error| ValueError(error.to_string()))?;
+        exact_json::check_untyped(json).map_err(ValueError)?;
         match has_long_integer(json) {
             true => Err(ValueError("an integer has more than 64 bits".to_owned())),
-            false => Ok(Self { tree, form: Form::Compact }),
+            false => Ok(Self::of_tree(tree)),
         }
     }
 }
@@ -200,14 +222,31 @@ impl Serialize for Value {
             // The question makes the encoder mark its output.
             let _either = serializer.is_human_readable();
         }
-        self.tree.serialize(serializer)
+        WithMarks(&self.tree, &self.marked).serialize(serializer)
+    }
+}
+
+struct WithMarks<'a>(&'a Tree, &'a BTreeSet<String>);
+
+impl Serialize for WithMarks<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self(tree, marked) = *self;
+        let part = |tree| Self(tree, marked);
+        match tree {
+            Tree::Text(text) if marked.contains(text) => cbor::Marked(text).serialize(serializer),
+            Tree::List(items) => serializer.collect_seq(items.iter().map(part)),
+            Tree::Map(entries) => {
+                serializer.collect_map(entries.iter().map(|(key, value)| (part(key), part(value))))
+            }
+            scalar => scalar.serialize(serializer),
+        }
     }
 }
 
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let form = if deserializer.is_human_readable() { Form::Readable } else { Form::Compact };
-        Ok(Self { tree: Tree::deserialize(deserializer)?, form })
+        Ok(Self { form, ..Self::of_tree(Tree::deserialize(deserializer)?) })
     }
 }
 

@@ -4,6 +4,7 @@ use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, DeserializeSeed, Deserializer, Visitor};
 
 use super::{Decoder, TEXT, texts};
+use crate::cbor::outline::Step;
 use crate::cbor::{BREAK, Error, NULL, is_hashed};
 
 /// The elements of a list, or the entries of a map or struct.
@@ -17,6 +18,10 @@ pub(super) struct Entries<'a, 'de> {
     missing: usize,
     /// The field whose value comes next.
     field: Option<&'static str>,
+    /// The position of the last known field in its struct.
+    last_field: usize,
+    /// That of the next element.
+    position: usize,
 }
 
 impl<'a, 'de> Entries<'a, 'de> {
@@ -32,6 +37,8 @@ impl<'a, 'de> Entries<'a, 'de> {
             of_struct,
             missing: of_struct.map_or(0, |(_, fields)| fields.len()),
             field: None,
+            last_field: 0,
+            position: 0,
         }
     }
 
@@ -60,11 +67,19 @@ impl<'a, 'de> Entries<'a, 'de> {
 
     fn name(&mut self, struct_name: &str, fields: &'static [&'static str]) -> Result<&'de str, Error> {
         let name: &str = self.decoder.item("the name of a field")?;
-        self.field = fields.iter().copied().find(|field| *field == name);
-        if self.field.is_some() {
+        let position = fields.iter().position(|field| *field == name);
+        self.field = position.map(|position| fields[position]);
+        if let Some(position) = position {
+            if let Some(expected) = &mut self.decoder.expected {
+                expected.has_other_order |= position < self.last_field;
+            }
+            self.last_field = position;
             self.missing = self.missing.saturating_sub(1);
             return Ok(name);
         }
+        self.decoder.note(|outline| {
+            outline.child(name);
+        });
         let Decoder { ignored, rest, .. } = &mut *self.decoder;
         if !ignored.fields.contains(name) {
             ignored.fields.insert(name.to_owned());
@@ -83,7 +98,9 @@ impl<'de> de::SeqAccess<'de> for Entries<'_, 'de> {
     #[inline]
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
         if self.has_next() {
-            self.decoder.inner(|decoder| seed.deserialize(decoder)).map(Some)
+            let step = Step::Position(self.position);
+            self.position += 1;
+            self.decoder.child(step, |decoder| seed.deserialize(decoder)).map(Some)
         } else {
             Ok(None)
         }
@@ -103,7 +120,7 @@ impl<'de> de::MapAccess<'de> for Entries<'_, 'de> {
             (true, Some((name, fields))) => {
                 seed.deserialize(BorrowedStrDeserializer::new(self.name(name, fields)?)).map(Some)
             }
-            (true, None) => self.decoder.inner(|decoder| {
+            (true, None) => self.decoder.child(Step::Key, |decoder| {
                 let (is_text, before) = (decoder.major() == Some(TEXT), decoder.rest);
                 decoder.is_in_key = is_text;
                 let key = seed.deserialize(&mut *decoder)?;
@@ -119,7 +136,7 @@ impl<'de> de::MapAccess<'de> for Entries<'_, 'de> {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
         let field = self.field;
         self.decoder
-            .inner(|decoder| seed.deserialize(decoder))
+            .child(Step::Name(field.unwrap_or_default()), |decoder| seed.deserialize(decoder))
             .map_err(|error| field.into_iter().fold(error, Error::within))
     }
 
@@ -163,8 +180,8 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
         self.contents(true)?.inner(|decoder| seed.deserialize(decoder))
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
-        self.contents(true)?.deserialize_seq(visitor)
+    fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+        self.contents(true)?.deserialize_tuple(length, visitor)
     }
 
     fn struct_variant<V: Visitor<'de>>(

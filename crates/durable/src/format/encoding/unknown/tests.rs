@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
-use super::Unknown;
+use super::{Place, Unknown};
 use crate::format::encoding::Value;
 use crate::format::encoding::{decode, decode_noting, encode, forms};
 
@@ -30,7 +30,7 @@ fn changed<T: Serialize + DeserializeOwned>(
     change(&mut value);
     let mut written = encode(&value).unwrap();
     if let Some(unknown) = unknown {
-        written = unknown.carry_into(&written)?.encode();
+        written = unknown.carry_into(&written, Place::State)?.encode();
     }
     decode::<T>(&written).expect("this build reads what it writes");
     Ok(decode::<Value>(&written).unwrap().to_string().replace('"', ""))
@@ -65,7 +65,45 @@ fn a_field_follows_its_element_through_a_list() {
         list(|items| items.iter_mut().for_each(|item| item.n = 7)),
         "[{id:1,n:7,x:10},{id:2,n:7,x:20}]"
     );
-    assert_eq!(list(|items| items[1] = Item { id: 9, n: 9 }), "[{id:1,n:0,x:10},{id:9,n:9,x:20}]");
+}
+
+#[test]
+fn a_change_fails_if_a_struct_may_have_been_replaced() {
+    for item in [Item { id: 9, n: 9 }, Item { id: 9, n: 0 }] {
+        assert!(changed(LIST, |items: &mut Vec<Item>| items[1] = item.clone()).unwrap_err().contains("`x`"));
+        assert!(
+            changed("{'first':{'id':1,'n':0,'x':1}}", |places: &mut Places| places.first = Some(item))
+                .is_err()
+        );
+    }
+}
+
+#[test]
+fn a_text_may_name_its_struct_and_a_variant_or_a_decimal_does_not() {
+    #[derive(Serialize, Deserialize)]
+    enum Status {
+        Open,
+        Paid,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Bill {
+        phone: String,
+        status: Status,
+        total: rust_decimal::Decimal,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct State {
+        name: String,
+        bill: Bill,
+    }
+    let stored = "{'name':'a','y':1,'bill':{'phone':'12','status':'Open','total':'1.5','x':true}}";
+    let written = changed(stored, |state: &mut State| {
+        state.name.push('b');
+        state.bill.status = Status::Paid;
+        state.bill.total = 2.into();
+    });
+    assert_eq!(written.unwrap(), "{name:ab,bill:{phone:12,status:Paid,total:2,x:true},y:1}");
+    assert!(changed(stored, |state: &mut State| state.bill.phone.push('3')).unwrap_err().contains("`x`"));
 }
 
 #[test]

@@ -1,0 +1,224 @@
+//! Registers and rows whose writer lacks some of their fields.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use durable::macros::{Wire, server};
+use durable::{DurableCx, Error, Kind, Map, Store};
+use genserver::{Cx, Wire};
+use rust_decimal::Decimal;
+use serde::{Deserialize, Serialize};
+use sim::SECOND;
+use tokio::time::sleep;
+
+use super::builds::{Build, Site, empty_backup, on_build, shards};
+use super::one_seed::in_a_world;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Wire)]
+#[wire(tag = "plan")]
+struct New<T> {
+    value: T,
+    limit: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Wire)]
+#[wire(tag = "plan")]
+struct Old<T> {
+    value: T,
+}
+
+fn new<T>(value: T) -> New<T> {
+    New { value, limit: Some(900) }
+}
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Office {
+    emails: Map<u8, Old<String>>,
+}
+
+#[server]
+impl Office {
+    fn set_plan(&self, value: u64, cx: &mut Cx<Self>) {
+        cx.set_register("plans", "a", &Old { value });
+    }
+
+    async fn set_email(&mut self, removes: bool) {
+        if removes {
+            self.emails.remove(&0).await;
+        }
+        self.emails.insert(0, Old { value: "eve@example.org".to_owned() }).await;
+    }
+}
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+#[wire(tag = "office")]
+struct NewOffice {
+    emails: Map<u8, New<String>>,
+}
+
+#[server]
+impl NewOffice {
+    async fn fill(&mut self) {
+        self.emails.insert(0, new("ada@example.org".to_owned())).await;
+    }
+}
+
+fn program<S: genserver::GenServer + Wire + Default>() -> Build {
+    Arc::new(|app| Ok(app.spawn("offices", Kind::<S>::default()).map(drop)?))
+}
+
+fn with_store<F: Future<Output = sim::Result> + Send + 'static>(test: fn(Store) -> F) {
+    on_build(1, program::<Office>(), move |site| async move { site.with(test).await });
+}
+
+fn set<T: Wire>(store: &Store, value: T) -> durable::Write {
+    store.registers("plans").set("a", value)
+}
+
+async fn get<T: Wire>(store: &Store) -> T {
+    store.registers("plans").get("a").await.unwrap().into_value().unwrap()
+}
+
+fn names_the_field(error: &Error) -> bool {
+    matches!(error, Error::RolledBack { reason } if reason.contains("`limit`"))
+}
+
+#[test]
+fn each_way_to_set_a_register_keeps_a_newer_field() {
+    with_store(|store| async move {
+        let version = set(&store, new(1_u64)).await?;
+        set(&store, Old { value: 2_u64 }).if_version(version).await?;
+        set(&store, Old { value: 3_u64 }).await?;
+        store.atomically(set(&store, Old { value: 4_u64 })).await??;
+        store.kind::<Office>("offices").key("a").set_plan(5).await?;
+        sleep(SECOND).await;
+        assert_eq!(get::<New<u64>>(&store).await, new(5));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_register_keeps_nested_fields_beside_decimals_and_drops_the_entries_of_a_map() {
+    with_store(|store| async move {
+        set(&store, new(BTreeMap::from(["a", "b"].map(|key| (key.to_owned(), new(Decimal::ONE)))))).await?;
+        let value = BTreeMap::from([("b".to_owned(), Old { value: Decimal::TEN })]);
+        store.atomically(set(&store, Old { value })).await??;
+        assert_eq!(new(BTreeMap::from([("b".to_owned(), new(Decimal::TEN))])), get(&store).await);
+        Ok(())
+    });
+}
+
+#[test]
+fn the_writer_of_a_flattened_value_merges_it_once_under_its_idempotency_key() {
+    #[derive(Serialize, Deserialize, Wire)]
+    #[wire(tag = "plan")]
+    struct Flat {
+        #[serde(flatten)]
+        old: Old<u8>,
+    }
+    with_store(|store| async move {
+        let first = set(&store, new(1_u8)).await?;
+        let write = || set(&store, Flat { old: Old { value: 2 } }).if_version(first).idempotency_key("once");
+        assert_eq!(write().await?, write().await?);
+        assert_eq!(get::<New<u8>>(&store).await, new(2));
+        Ok(())
+    });
+}
+
+#[test]
+fn nothing_returns_that_a_writer_of_the_same_type_has_removed() {
+    #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "type", content = "of")]
+    enum Method {
+        Card(New<String>),
+        Bank(Old<String>),
+    }
+    #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Wire)]
+    struct Mixed {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        note: Option<u8>,
+        method: Method,
+        json: serde_json::Value,
+    }
+    with_store(|store| async move {
+        let full =
+            Mixed { note: Some(1), method: Method::Card(new("a".into())), json: serde_json::json!({"a": 1}) };
+        let bare = Mixed {
+            note: None,
+            method: Method::Bank(Old { value: "b".into() }),
+            json: serde_json::json!({}),
+        };
+        set(&store, full.clone()).await?;
+        set(&store, bare.clone()).await?;
+        assert_eq!(bare, get(&store).await);
+        set(&store, full).await?;
+        store.atomically(set(&store, bare.clone())).await??;
+        assert_eq!(bare, get(&store).await);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_register_that_may_be_replaced_inherits_nothing() {
+    with_store(|store| async move {
+        set(&store, new("ada".to_owned())).await?;
+        let replace = || set(&store, Old { value: "eve".to_owned() });
+        assert!(names_the_field(&replace().await.unwrap_err()));
+        assert!(names_the_field(&store.atomically(replace()).await.unwrap_err()));
+        assert_eq!(new("ada".to_owned()), get(&store).await);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_row_that_may_be_replaced_inherits_nothing() {
+    on_build(1, program::<NewOffice>(), async |site| {
+        site.with(async |store| store.kind::<NewOffice>("offices").key("a").fill().await).await?;
+        site.switch_to(program::<Office>()).await;
+        let set_email = |removes: bool| {
+            site.with(async move |store| store.kind::<Office>("offices").key("a").set_email(removes).await)
+        };
+        assert!(names_the_field(&set_email(false).await.unwrap_err()));
+        Ok(set_email(true).await?)
+    });
+}
+
+#[test]
+fn a_random_default_of_a_register_stays_once_it_is_read() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize, Wire)]
+    #[wire(tag = "plan")]
+    struct WithToken {
+        value: u8,
+        #[serde(default = "netkernel::host::random")]
+        token: u64,
+    }
+    with_store(|store| async move {
+        let version = set(&store, Old { value: 1_u8 }).await?;
+        assert_eq!(store.registers::<New<u8>>("plans").get("a").await?.version(), version);
+        let plans = store.registers::<WithToken>("plans");
+        assert_eq!(plans.get("a").await?, plans.get("a").await?);
+        Ok(())
+    });
+}
+
+#[test]
+fn below_version_4_a_register_is_written_as_0_1_4_reads_it() {
+    in_a_world(|world| async move {
+        let held = (program::<Office>(), shards(1).hold_version(true));
+        let site = Site::start(&world, 1, held, Some(empty_backup(3).into())).await?;
+        let test = |store: Store| async move {
+            for way in 0..3_u64 {
+                set(&store, new(9_u64)).await?;
+                match way {
+                    0 => set(&store, Old { value: way }).await.map(drop)?,
+                    1 => store.atomically(set(&store, Old { value: way })).await.map(drop)?,
+                    _ => store.kind::<Office>("offices").key("a").set_plan(way).await?,
+                }
+                sleep(SECOND).await;
+                assert_eq!(New { value: way, limit: None }, get(&store).await);
+            }
+            Ok::<_, Error>(())
+        };
+        Ok(site.with(test).await?)
+    });
+}

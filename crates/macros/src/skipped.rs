@@ -1,0 +1,50 @@
+//! What the definition of a type says about data that serde does not write. A durable server cannot see a change of such data.
+
+use proc_macro2::{TokenStream, TokenTree};
+use quote::{ToTokens, quote};
+use syn::{Attribute, Data, DeriveInput, Field};
+
+/// A variant of `SkippedData`.
+pub(crate) fn skipped_data(item: &DeriveInput) -> TokenStream {
+    let fields: Vec<&Field> = match &item.data {
+        Data::Struct(data) => data.fields.iter().collect(),
+        Data::Enum(data) => data.variants.iter().flat_map(|variant| &variant.fields).collect(),
+        Data::Union(_) => return quote!(Unknown),
+    };
+    let (skipped, written): (Vec<_>, Vec<_>) =
+        fields.into_iter().partition(|field| has_option(&field.attrs, &["skip", "skip_serializing"]));
+    let is_data = |field: &Field| !mentions(field.ty.to_token_stream(), &|name| NO_DATA.contains(&name));
+    let may_skip = |field: &Field| {
+        has_option(&field.attrs, &["with", "serialize_with"])
+            || mentions(field.ty.to_token_stream(), &|name| {
+                !WRITTEN_WHOLE.split(' ').any(|known| known == name)
+            })
+    };
+    if skipped.into_iter().any(is_data) {
+        quote!(Some)
+    } else if has_option(&item.attrs, &["into"]) {
+        quote!(Unknown)
+    } else if written.into_iter().any(may_skip) {
+        quote!(NoneOfItsOwn)
+    } else {
+        quote!(None)
+    }
+}
+
+fn has_option(attributes: &[Attribute], options: &[&str]) -> bool {
+    let mut of_serde = attributes.iter().filter(|attribute| attribute.path().is_ident("serde"));
+    of_serde.any(|attribute| mentions(attribute.to_token_stream(), &|name| options.contains(&name)))
+}
+
+fn mentions(tokens: TokenStream, is_wanted: &dyn Fn(&str) -> bool) -> bool {
+    tokens.into_iter().any(|token| match token {
+        TokenTree::Ident(name) => is_wanted(&name.to_string()),
+        TokenTree::Group(group) => mentions(group.stream(), is_wanted),
+        TokenTree::Punct(_) | TokenTree::Literal(_) => false,
+    })
+}
+
+/// A field that mentions one of these holds nothing, or keeps track of what would end with its server.
+const NO_DATA: [&str; 5] = ["IgnoredAny", "PhantomData", "MonitorRef", "ReplyTo", "Timer"];
+const WRITTEN_WHOLE: &str = "bool char f32 f64 i8 i16 i32 i64 i128 isize u8 u16 u32 u64 u128 usize String Option Box Vec VecDeque \
+    BTreeMap BTreeSet HashMap HashSet Duration SystemTime Decimal Uuid";
