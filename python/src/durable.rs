@@ -65,7 +65,9 @@ pub(crate) fn kind(
         kind = kind.retry(set_aside_after.into_iter().fold(retry, Retry::set_aside_after));
     }
     for (name, fields) in settings.indexes {
-        kind = kind.index(&name, move |state: &Hosted| state.indexed(&fields));
+        // The fields and this release determine the function.
+        let revision = format!("{} {fields:?}", env!("CARGO_PKG_VERSION"));
+        kind = kind.index_with_revision(&name, &revision, move |state: &Hosted| state.indexed(&fields));
     }
     Ok(kind.check_json_casts_async(move |request| {
         let message = json!([request.tag, request.text]).to_string();

@@ -29,7 +29,7 @@ pub enum Error {
     /// Too many requests wait for the key or its shard, or the turn sends a message or event for which there is no room. Nothing changed.
     #[error("not executed: the key, its shard, or a key that it sends to is overloaded")]
     Overloaded,
-    /// The key or the message is malformed, or the server has no route for the message. Nothing changed.
+    /// The key or the message is malformed, or the server has no route for the message, or its types do not fit. Nothing changed.
     #[error("not executed: {reason}")]
     Invalid {
         /// The reason.
@@ -67,8 +67,8 @@ pub enum Error {
         /// Its version.
         version: u16,
     },
-    /// A message with other bytes has taken effect under this idempotency key. It may be the same request in another encoding: once
-    /// in JSON and once not, or with a `HashMap` in another order. Nothing changed now.
+    /// Another message has taken effect under this idempotency key. It may be the same request in another encoding: once
+    /// in JSON and once not, or from a build with other fields. Nothing changed now.
     #[error("a different message has already taken effect under this idempotency key")]
     IdempotencyKeyReused,
     /// The register does not have the expected version. Nothing changed.
@@ -95,8 +95,10 @@ pub enum Error {
         /// The number of the oldest entry that is kept. For a stream it counts the events of one shard.
         first: u64,
     },
-    /// A shard has not built the index yet, or its leader runs a build without it.
-    #[error("the index `{index}` of `{kind}` is still being built, or a leader does not have it")]
+    /// A shard has not built or checked the index yet. Or its leader runs a build without it, or with another type of key.
+    #[error(
+        "the index `{index}` of `{kind}` is still being built, or a leader does not have it, or has another type of key"
+    )]
     IndexIncomplete {
         /// The kind.
         kind: String,
@@ -110,6 +112,12 @@ pub enum Error {
     NotErased {
         /// The prefix, without the kind.
         prefix: String,
+    },
+    /// The turn was committed, and its reply does not fit the caller's type. The reply was deferred, or another build has stored it.
+    #[error("the call was executed, but its reply does not fit this build: {reason}")]
+    ReplyMismatch {
+        /// Both signatures, and how they differ.
+        reason: String,
     },
 }
 
@@ -125,7 +133,7 @@ impl Error {
             Self::Conflict { .. } => "conflict",
             Self::NoReply => "no_reply",
             Self::Cycle { .. } => "cycle",
-            Self::UnreadableState { .. } | Self::UnreadableReply => "unreadable",
+            Self::UnreadableState { .. } | Self::UnreadableReply | Self::ReplyMismatch { .. } => "unreadable",
             _ => "invalid",
         }
     }
@@ -137,7 +145,7 @@ impl Error {
             Self::Unknown { .. } | Self::NoReply | Self::IdempotencyKeyReused | Self::NotErased { .. } => {
                 Executed::Maybe
             }
-            Self::UnreadableReply => Executed::Yes,
+            Self::UnreadableReply | Self::ReplyMismatch { .. } => Executed::Yes,
             _ => Executed::No,
         }
     }
@@ -204,6 +212,7 @@ pub(crate) fn unanswered(error: CallError) -> Error {
     match error.executed() {
         Executed::No => Error::invalid(error),
         Executed::Maybe => Error::NoReply,
+        Executed::Yes if matches!(error, CallError::Ambiguous { .. }) => Error::rolled_back(error),
         Executed::Yes => Error::UnreadableReply,
     }
 }

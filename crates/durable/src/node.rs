@@ -73,6 +73,13 @@ impl Node {
         SpawnError::check_names(how.indexes())?;
         // The program's file is read now, and not while the node serves a report.
         drop(how.options().build());
+        for index in how.indexes() {
+            if let Some(fingerprint) = how.fingerprint(index) {
+                locked(&self.client.indexes)
+                    .entry((kind.to_owned(), index.to_owned()))
+                    .or_insert(fingerprint);
+            }
+        }
         let is_new = self.kinds.send_if_modified(|kinds| {
             !kinds.contains_key(kind) && kinds.insert(kind.to_owned(), how).is_none()
         });

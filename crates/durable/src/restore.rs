@@ -5,13 +5,15 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use keyed::Key;
 use netkernel::NodeId;
+use serde::Serialize;
 use shards::rows::{COUNTERS, Counters};
 use shards::{Broken, NotFounded, OpenError, Restoring, Settings, ShardId, encode};
 use thiserror::Error;
 
 use crate::format::backup::{Contents, FORMAT, MAGIC, NEWEST_FORMAT, Record};
-use crate::format::rows::collections::garbage;
+use crate::format::rows::collections::{garbage, parse_lease};
 use crate::format::rows::streams::{Consumer, Head};
 use crate::format::rows::{self, Expiring, Row, reminders as items, turns};
 use crate::format::wire::TURN_BYTES_MAX;
@@ -196,12 +198,21 @@ impl Rebuilt {
                 (key, row.clone(), encode(&message), Some(items::due(message.due_ms, &row)))
             }
             Record::IdempotencyKey { key, name, life_ms, receipt } => {
-                let row = turns::named_receipt(&key, &name);
-                let value = encode(&Expiring { expires_ms: Some(life_ms), value: receipt });
-                (key, row.clone(), value, Some(rows::expiry(life_ms, &row)))
+                receipt_row(key, &name, life_ms, receipt)
+            }
+            Record::SignedIdempotencyKey { key, name, life_ms, receipt, types } => {
+                receipt_row(key, &name, life_ms, (receipt, turns::Origin::Unknown, types))
             }
             Record::Element { key, suffix, value } => {
-                (key.clone(), rows::of_key(Row::Element, &key, &[&suffix]), value, None)
+                let row = rows::of_key(Row::Element, &key, &[&suffix]);
+                match parse_lease(&row).and_then(|_| postcard::from_bytes::<Expiring<u64>>(&value).ok()) {
+                    // Its put-back has ended with the old store.
+                    Some(lease) => {
+                        let index = rows::expiry(0, &row);
+                        (key, row, encode(&Expiring { expires_ms: Some(0), ..lease }), Some(index))
+                    }
+                    None => (key, row, value, None),
+                }
             }
             Record::Garbage { key, from, until } => {
                 let (row, value) = garbage(
@@ -249,6 +260,18 @@ impl Rebuilt {
         self.is_complete = true;
         Ok(())
     }
+}
+
+/// The key, the row and the value of a receipt, and its row in the index of expiries.
+fn receipt_row(
+    key: Key,
+    name: &str,
+    life_ms: u64,
+    value: impl Serialize,
+) -> (Key, Bytes, Bytes, Option<Bytes>) {
+    let row = turns::named_receipt(&key, name);
+    let index = rows::expiry(life_ms, &row);
+    (key, row, encode(&Expiring { expires_ms: Some(life_ms), value }), Some(index))
 }
 
 const FRAME_BYTES_MAX: usize = 8 * TURN_BYTES_MAX;

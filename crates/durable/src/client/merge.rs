@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use shards::Route;
 use shards::rows::{Page, Span};
 use tokio::time::Instant;
@@ -57,10 +58,31 @@ impl Merge {
         request: impl Fn(&Span, u32) -> Operation,
         deadline: Instant,
     ) -> Result<(), Error> {
+        self.fetch_checked(client, request, deadline, |_| Ok(())).await
+    }
+
+    /// Like [`fetch`](Self::fetch). `check` gets any key that a shard has in an index or a map, and its error discards all pages.
+    pub(super) async fn fetch_checked(
+        &mut self,
+        client: &Client,
+        request: impl Fn(&Span, u32) -> Operation,
+        deadline: Instant,
+        check: impl Fn(&[u8]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let unread: Vec<_> = self.shards.iter_mut().filter(|shard| shard.is_unread()).collect();
-        let requests =
-            unread.iter().map(|shard| (shard.route.into(), request(&shard.rest, shard.pages))).collect();
-        let pages: Vec<Page> = client.ask_each(requests, deadline).await?;
+        let requests: Vec<_> =
+            unread.iter().map(|shard| (shard.route, request(&shard.rest, shard.pages))).collect();
+        let replies = requests.iter().map(|(route, request)| client.send_to(*route, request, deadline));
+        let mut pages = Vec::new();
+        for reply in join_all(replies).await {
+            let reply = reply?;
+            let (page, trailer) =
+                postcard::take_from_bytes::<Page>(&reply).map_err(|_| Error::UnreadableReply)?;
+            if let Ok(Some(example)) = postcard::from_bytes(trailer) {
+                check(example)?;
+            }
+            pages.push(page);
+        }
         for (shard, page) in unread.into_iter().zip(pages) {
             shard.rest.advance(page.next);
             shard.page = page.rows.into();

@@ -10,20 +10,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shards::rows::Span;
+use shards::rows::{Page, Span};
 use shards::{KeyHash, ShardMap};
 
 use super::merge::Merge;
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::cursor;
-use crate::format::encoding::unsorted::{NumberRange, Scanned};
+use crate::format::encoding::key_type::KeyType;
+use crate::format::encoding::keys::{self, KeyModel, Order, Scan, Selection, Step};
 use crate::format::encoding::{self, ordered};
 use crate::format::wire::{Operation, Table};
 
 /// The rows of a [collection](crate::Durable::rows) or an [index](crate::Durable::index), in ascending order.
 ///
-/// They are read in pages. Each page has every turn that was acknowledged before it was read, but the pages are not one snapshot.
+/// Keys sort as those of a [`Map`](crate::Map) do. If that needs too many rows in memory, the query fails as [`Error::Invalid`].
+///
+/// Rows are read in pages. Each page has every turn that was acknowledged before it was read, but the pages are not one snapshot.
 ///
 /// ```
 /// // One page for a browser, and the cursor of the next.
@@ -42,10 +45,8 @@ use crate::format::wire::{Operation, Table};
 pub struct Query<K, V> {
     client: Arc<Client>,
     table: Result<Table, Error>,
-    range: Span,
-    /// A further range, which the stored order cannot select.
-    numbers: Option<NumberRange>,
-    is_order_checked: bool,
+    model: KeyModel,
+    selection: Selection,
     /// The cursor to begin at, until the store is known.
     start: Option<String>,
     /// The last row that was returned.
@@ -53,62 +54,60 @@ pub struct Query<K, V> {
     timeout: Option<Duration>,
     /// The store that `shards` belongs to. After a restore the query continues in the new one.
     store: Option<ShardMap>,
+    scan: Option<Box<Scan>>,
     shards: Merge,
+    /// The rows that `shards` has yet to give.
+    merging: Option<Span>,
     /// Rows that a failed or cancelled `take` has read. The next call returns them.
     taken: VecDeque<(Bytes, Bytes)>,
+    key_type: KeyType,
     rows: PhantomData<fn() -> (K, V)>,
 }
 
 impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     pub(crate) fn new(client: Arc<Client>, table: Result<Table, Error>) -> Self {
-        let (range, shards, taken) = (ordered::all(), Merge::default(), VecDeque::new());
         Self {
             client,
             table,
-            range,
-            numbers: None,
-            is_order_checked: false,
+            model: KeyModel::of::<K>(Order::Unknown),
+            selection: Selection::default(),
             start: None,
             last: None,
             timeout: None,
             store: None,
-            shards,
-            taken,
+            scan: None,
+            shards: Merge::default(),
+            merging: None,
+            taken: VecDeque::new(),
+            key_type: KeyType::reading::<K>(),
             rows: PhantomData,
         }
     }
 
     /// Leaves the rows with keys in this range.
-    ///
-    /// A `Decimal` that is not wrapped in [`ByNumber`](crate::ByNumber) is stored as text. Up to 10,000 such keys are sorted in memory.
-    /// With more, the query fails as [`Error::Invalid`] if their order is seen to be wrong.
-    pub fn range(mut self, keys: impl RangeBounds<K>) -> Self
+    pub fn range(self, keys: impl RangeBounds<K>) -> Self
     where
         K: Serialize,
     {
-        if let Some(bound) = ordered::any_bound(&keys) {
-            self.check_order(&bound);
-        }
-        match self.client.system.scope(|| NumberRange::of(&keys)) {
-            Some(range) => {
-                self.numbers = Some(match self.numbers.take() {
-                    Some(earlier) => earlier.and(range),
-                    None => range,
-                });
-                self.restart()
-            }
-            None => self.within(ordered::range(&keys)),
-        }
+        self.with_exact_keys().within(ordered::range(&keys), |selection| &mut selection.ranges)
     }
 
     /// Leaves the rows whose key is this value, or is a tuple that begins with this value or with the elements of this tuple.
     pub fn prefix<P: Serialize + ?Sized>(self, first: &P) -> Self {
-        self.within(ordered::prefix(first))
+        self.within(ordered::prefix(first), |selection| &mut selection.prefixes)
     }
 
     /// Reads in descending order.
     pub fn rev(mut self) -> Self {
-        self.range.is_reverse = !self.range.is_reverse;
+        self.selection.is_reverse = !self.selection.is_reverse;
+        self.restart()
+    }
+
+    /// Compares keys and bounds as they are stored: a `Decimal` as text, and a variant by its name.
+    ///
+    /// Nothing is sorted in memory, so it reads any number of rows with any type of key.
+    pub fn in_stored_order(mut self) -> Self {
+        self.selection.is_as_stored = true;
         self.restart()
     }
 
@@ -157,12 +156,34 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
         Ok(rows)
     }
 
-    fn within(mut self, span: Result<Span, String>) -> Self {
+    /// A query of all rows of the same table.
+    pub(super) fn whole(&self) -> Self {
+        Self { timeout: self.timeout, ..Self::new(Arc::clone(&self.client), self.table.clone()) }
+    }
+
+    /// A copy of a query that has not been read, with its direction and its cursor.
+    pub(super) fn unread_copy(&self) -> Self {
+        Self { selection: self.selection.clone(), start: self.start.clone(), ..self.whole() }
+    }
+
+    pub(crate) fn in_order(self, order: Order) -> Self {
+        Self { model: KeyModel::of::<K>(order), ..self }
+    }
+
+    fn within(mut self, span: Result<Span, String>, list: fn(&mut Selection) -> &mut Vec<Span>) -> Self {
         match span {
-            Ok(span) => self.range.narrow(span.from, span.until),
+            Ok(span) => list(&mut self.selection).push(span),
             Err(reason) => self.table = Err(Error::invalid(reason)),
         }
         self.restart()
+    }
+
+    pub(crate) fn with_exact_keys(mut self) -> Self
+    where
+        K: Serialize,
+    {
+        self.key_type = KeyType::exactly::<K>();
+        self
     }
 
     fn restart(mut self) -> Self {
@@ -192,82 +213,83 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
                 (self.last, self.start) = (Some(cursor::parse(start, &(store.store().id, &table))?), None);
             }
             if self.store != Some(store) {
-                match self.begin(store, &table).await {
-                    Err(_) if self.client.is_outdated(&store) => continue,
-                    begun => begun?,
+                (self.store, self.scan, self.merging) = (Some(store), None, None);
+            }
+            let Some((span, least)) = self.take_ready(needed)? else { return Ok(()) };
+            let wanted = expected.saturating_sub(self.taken.len()).max(least);
+            match self.page(store, &table, span, wanted).await {
+                Ok(page) => self.add(page)?,
+                Err(_) if self.client.is_outdated(&store) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Moves rows to `taken`. If they are too few, it returns the span to read next and the least size of its page.
+    fn take_ready(&mut self, needed: usize) -> Result<Option<(Span, usize)>, Error> {
+        let scan = match &mut self.scan {
+            Some(scan) => scan,
+            None => {
+                let mut rest = self.selection.clone();
+                if let Some(last) = &self.last {
+                    rest.pass(last.clone());
                 }
+                self.taken.clear();
+                let scan = self.client.system.scope(|| Scan::new(self.model, rest));
+                self.scan.insert(Box::new(scan.map_err(Error::invalid)?))
             }
-            while self.taken.len() < needed && !self.shards.must_fetch() {
-                let Some(row) = self.shards.pop() else { return Ok(()) };
-                self.check_order(&row.0);
-                self.taken.push_back(row);
-            }
-            if self.taken.len() >= needed {
-                return Ok(());
-            }
-            match self.fetch(&table, expected.saturating_sub(self.taken.len())).await {
-                Err(error) if !self.client.is_outdated(&store) => return Err(error),
-                _ => {}
+        };
+        while self.taken.len() < needed {
+            match scan.step() {
+                Step::Row(row) => self.taken.push_back(row),
+                Step::Read(span, least) => return Ok(Some((span, least))),
+                Step::End => break,
             }
         }
+        Ok(None)
     }
 
-    fn check_order(&mut self, key: &[u8]) {
-        if !std::mem::replace(&mut self.is_order_checked, true) {
-            self.client.check_order::<K>(key);
+    fn add(&mut self, page: Page) -> Result<(), Error> {
+        let mut scan = self.scan.take().expect("it has asked for the page");
+        self.client.system.scope(|| scan.add(page)).map_err(Error::invalid)?;
+        if let Some(wrapper) = scan.missing_wrapper.take() {
+            self.client.report_unsorted(self.model.name, wrapper);
         }
-    }
-
-    async fn begin(&mut self, store: ShardMap, table: &Table) -> Result<(), Error> {
-        let mut range = self.range.clone();
-        if let Some(numbers) = self.numbers.clone() {
-            let scanned = Box::pin(self.scan(&numbers)).await?;
-            if let Some(rows) =
-                numbers.select(scanned, self.last.as_ref(), range.is_reverse).map_err(Error::invalid)?
-            {
-                (self.store, self.shards, self.taken) = (Some(store), Merge::default(), rows);
-                return Ok(());
-            }
-            range.narrow(numbers.by_text.from, numbers.by_text.until);
-        }
-        self.begin_in(store, table, &range);
+        self.scan = Some(scan);
         Ok(())
     }
 
-    /// The first rows in which a range of numbers may lie.
-    async fn scan(&self, numbers: &NumberRange) -> Result<Scanned, Error> {
-        let (store, table) =
-            (self.client.shards(self.client.deadline(self.timeout)).await?, self.table.clone()?);
-        let mut range = numbers.scan.clone();
-        range.narrow(self.range.from.clone(), self.range.until.clone());
-        let mut all =
-            Self { timeout: self.timeout, ..Self::new(Arc::clone(&self.client), Ok(table.clone())) };
-        all.begin_in(store, &table, &range);
-        let mut scanned = Scanned::default();
-        while !scanned.is_full() {
-            if all.shards.must_fetch() {
-                all.fetch(&table, PAGE_ROWS).await?;
-                continue;
-            }
-            let Some(row) = all.shards.pop() else { break };
-            scanned.add([row]);
+    /// The first rows of a span, from all shards.
+    async fn page(
+        &mut self,
+        store: ShardMap,
+        table: &Table,
+        mut span: Span,
+        wanted: usize,
+    ) -> Result<Page, Error> {
+        if self.merging.as_ref() != Some(&span) {
+            let routes = match table {
+                Table::Collection { key, .. } => vec![store.owner(KeyHash::of(key.as_str()))],
+                Table::Index { .. } => store.routes().collect(),
+            };
+            self.shards = Merge::new(routes, &span);
+            self.merging = Some(span.clone());
         }
-        Ok(scanned)
-    }
-
-    fn begin_in(&mut self, store: ShardMap, table: &Table, range: &Span) {
-        let mut rest = range.clone();
-        if let Some(last) = &self.last {
-            rest.advance(Some(rest.after(last)));
-            rest.narrow(range.from.clone(), range.until.clone());
+        while self.shards.must_fetch() {
+            self.fetch(table, wanted).await?;
         }
-        let routes = match table {
-            Table::Collection { key, .. } => vec![store.owner(KeyHash::of(key.as_str()))],
-            Table::Index { .. } => store.routes().collect(),
-        };
-        self.store = Some(store);
-        self.shards = Merge::new(routes, &rest);
-        self.taken.clear();
+        let mut rows = Vec::new();
+        while rows.len() < wanted && !self.shards.must_fetch() {
+            let Some(row) = self.shards.pop() else {
+                self.merging = None;
+                return Ok(Page { rows, next: None });
+            };
+            rows.push(row);
+        }
+        let next = rows.last().map(|(key, _)| span.after(key));
+        span.advance(next.clone());
+        self.merging = Some(span);
+        Ok(Page { rows, next })
     }
 
     /// Reads a page of each shard that has none, from all at once.
@@ -278,7 +300,24 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
             let limit = u32::try_from(share.saturating_mul(1 << pages.min(8))).unwrap_or(u32::MAX);
             Operation::Page { table: table.clone(), span: rest.clone(), limit }
         };
-        self.shards.fetch(&self.client, page, self.client.deadline(self.timeout)).await
+        let range = &self.selection.as_stored();
+        let Self { client, key_type, last, .. } = self;
+        let check = |example: &[u8]| match table {
+            Table::Index { kind, name } => client.system.scope(|| {
+                if !key_type.bounds_fit(range, example) {
+                    return Err(Error::IndexIncomplete { kind: kind.clone(), index: name.clone() });
+                }
+                if last.as_ref().is_some_and(|last| !key_type.cursor_fits(last, example)) {
+                    return Err(Error::invalid(format_args!(
+                        "the cursor is from a time when the keys of the index `{name}` had another type"
+                    )));
+                }
+                Ok(())
+            }),
+            Table::Collection { .. } if client.system.scope(|| key_type.bounds_fit(range, example)) => Ok(()),
+            Table::Collection { .. } => Err(Error::invalid(keys::misfit::<K>())),
+        };
+        self.shards.fetch_checked(client, page, client.deadline(self.timeout), check).await
     }
 }
 

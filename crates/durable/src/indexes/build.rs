@@ -7,17 +7,17 @@ use bytes::Bytes;
 use genserver::Tagged;
 use keyed::Key;
 use netkernel::host::{self, Limit};
-use shards::rows::Span;
-use shards::{Broken, encode};
+use shards::rows::{Page, Span};
+use shards::{Broken, Unread};
 
-use super::check::{check_page, entries_of, prefetch_entries};
-use super::{apply, dropped, plan};
-use crate::format::rows::indexes::{Registered, registration};
+use super::check::Check;
+use super::{Entries, Index, apply, plan};
+use crate::format::rows::indexes::{Registered, of_key};
 use crate::format::rows::turns::{parse_state, state as state_row};
 use crate::format::rows::{Expiring, end_of};
 use crate::format::wire::TURN_BYTES_MAX;
 use crate::kind::AnyKind;
-use crate::leader::Leader;
+use crate::leader::{Cached, Leader};
 
 /// Starts a task for each kind with indexes, when the program spawns it.
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
@@ -38,36 +38,38 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
 
 async fn maintain(leader: Arc<Leader>, name: String, kind: Arc<dyn AnyKind>) -> Result<(), Broken> {
     leader.await_version().await?;
-    let first = state_row(&format!("{name}/"));
-    let mut unchecked = Span::new(first.clone(), end_of(&first));
-    check_page(&leader, &name, &*kind, &mut unchecked).await?;
-    leader.state().indexes.checked.insert(name.clone());
+    let mut check = Check::new(&leader, &name, &*kind);
+    check.resolve_doubts().await?;
     loop {
         let dropped = leader.index_dropped.notified();
-        build(&leader, &name, &*kind).await?;
-        if unchecked.is_empty() {
+        let unbuilt = register(&leader, &name, &*kind);
+        let is_recorded = check.record()?;
+        if let Some(from) = unbuilt {
+            build(&leader, &name, &*kind, from).await?;
+        }
+        if check.is_done() && is_recorded {
             dropped.await;
-        } else if tokio::time::timeout(CHECK_PAUSE, dropped).await.is_err() {
-            check_page(&leader, &name, &*kind, &mut unchecked).await?;
+        } else if tokio::time::timeout(CHECK_PAUSE, dropped).await.is_err() && !check.is_done() {
+            check.compare_page().await?;
         }
     }
 }
 
-async fn build(leader: &Leader, name: &str, kind: &dyn AnyKind) -> Result<(), Broken> {
-    let first = state_row(&format!("{name}/"));
-    let Some(from) = register(leader, name, kind, &first) else { return Ok(()) };
-    let mut span = Span::new(from, end_of(&first));
+async fn build(leader: &Leader, name: &str, kind: &dyn AnyKind, from: Bytes) -> Result<(), Broken> {
+    let mut span = Span::new(from, end_of(&state_row(&format!("{name}/"))));
     loop {
         let stuck = index_page(leader, kind, &mut span).await?;
         let (mut writes, is_stuck) = (Vec::new(), stuck.is_some());
         {
             let indexes = &mut leader.state().indexes;
-            for (index_name, index) in indexes.registered.get_mut(name).into_iter().flatten() {
+            for (index_name, index) in indexes.of_kind_mut(name) {
                 let next = (!span.is_empty()).then(|| span.from.clone());
-                if index.next.is_some() && index.next != next && kind.indexes().contains(&index_name.as_str())
+                if index.registered.next.is_some()
+                    && index.registered.next != next
+                    && kind.indexes().contains(&index_name.as_str())
                 {
-                    index.next = next;
-                    writes.push((registration(name, index_name), Some(encode(index))));
+                    index.registered.next = next;
+                    writes.push(index.write(name, index_name));
                 }
             }
             indexes.stuck.remove(name);
@@ -85,21 +87,23 @@ async fn build(leader: &Leader, name: &str, kind: &dyn AnyKind) -> Result<(), Br
 }
 
 /// Returns the first state that one of the kind's indexes may lack.
-fn register(leader: &Leader, name: &str, kind: &dyn AnyKind, first: &Bytes) -> Option<Bytes> {
+fn register(leader: &Leader, name: &str, kind: &dyn AnyKind) -> Option<Bytes> {
     let (state, mut writes) = (&mut *leader.state(), Vec::new());
     let registered = state.indexes.registered.entry(name.to_owned()).or_default();
     for index_name in kind.indexes() {
-        if registered.get(index_name).is_none_or(|index| index.version != kind.version()) {
-            let index = Registered {
-                id: state.gate.next_number(),
-                version: kind.version(),
-                next: Some(first.clone()),
-            };
-            writes.push((registration(name, index_name), Some(encode(&index))));
-            writes.extend(registered.insert(index_name.to_owned(), index).as_ref().map(dropped));
+        if !registered.contains_key(index_name) {
+            let next = Some(state_row(&format!("{name}/")));
+            let empty = Registered { id: state.gate.next_number(), version: kind.version(), next };
+            let index = Index { is_confirmed: true, ..Index::new(empty, None) };
+            writes.push(index.write(name, index_name));
+            registered.insert(index_name.to_owned(), index);
         }
     }
-    let from = kind.indexes().into_iter().filter_map(|index_name| registered[index_name].next.clone()).min();
+    let from = kind
+        .indexes()
+        .into_iter()
+        .filter_map(|index_name| registered[index_name].registered.next.clone())
+        .min();
     if !writes.is_empty() {
         leader.submit(state, writes, []);
     }
@@ -129,7 +133,7 @@ async fn index_page(
         let (mut state, entries) = leader.lock_with(|_, cached| entries_of(cached, &key, &stored)).await?;
         if let Some(entries) = entries {
             host::reached("an index is built");
-            let planned = plan(&state, (&key, &entries), kind.version(), &values);
+            let planned = plan(&state, (&key, &entries), &values);
             let writes = apply(leader, &mut state, key.kind(), planned);
             bytes += shards::rows::size(&writes);
             leader.submit(&mut state, writes, []);
@@ -139,7 +143,20 @@ async fn index_page(
     Ok(None)
 }
 
+/// Prefetches what [`entries_of`] reads for a page of states.
+async fn prefetch_entries(leader: &Leader, states: &Page) -> Result<(), Broken> {
+    let keys = states.rows.iter().filter_map(|(row, _)| parse_state(row));
+    let rows = keys.flat_map(|key| [state_row(key.as_str()), of_key(&key)]).collect();
+    leader.prefetch(rows).await
+}
+
+/// The entries of a key, if it still has this state. A turn since has indexed its own state. One that only renewed the row has not.
+fn entries_of(cached: &Cached<'_>, key: &Key, state: &Tagged) -> Result<Option<Entries>, Unread> {
+    let current = cached.get::<Expiring<Tagged>>(&state_row(key.as_str()))?;
+    current.filter(|current| current.value == *state).map(|_| Entries::read(cached, key)).transpose()
+}
+
 const PAGE_ROWS: Limit = Limit::new("states of a page of an index's build", 256, 1);
 const STUCK_PAUSE: Duration = Duration::from_secs(5);
-/// A check then takes about one percent of a core for each shard.
-const CHECK_PAUSE: Duration = Duration::from_millis(250);
+/// A check that no query waits for then takes less than one percent of a core for each shard.
+const CHECK_PAUSE: Duration = Duration::from_millis(500);

@@ -1,75 +1,172 @@
-//! Finds an index whose function has changed. Each new leader compares the entries with the states, because no name shows that.
+//! Finds an index whose function has changed, by comparing its entries with the states.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
 use genserver::Tagged;
-use keyed::Key;
 use netkernel::host::{self, Limit};
-use shards::rows::{Page, Span};
-use shards::{Broken, Unread, encode};
+use shards::Broken;
+use shards::rows::Span;
 
 use super::Entries;
-use crate::format::rows::Expiring;
-use crate::format::rows::indexes::{of_key, registration};
-use crate::format::rows::turns::{parse_state, state as state_row};
+use crate::format::encoding::ordered;
+use crate::format::rows::indexes::Fingerprint;
+use crate::format::rows::turns::state as state_row;
+use crate::format::rows::{Expiring, Row, end_of};
 use crate::kind::AnyKind;
-use crate::leader::{Cached, Leader};
+use crate::leader::Leader;
+use crate::transactions::locks;
 
-/// Prefetches what [`entries_of`] reads for a page of states.
-pub(super) async fn prefetch_entries(leader: &Leader, states: &Page) -> Result<(), Broken> {
-    let keys = states.rows.iter().filter_map(|(row, _)| parse_state(row));
-    let rows = keys.flat_map(|key| [state_row(key.as_str()), of_key(&key)]).collect();
-    leader.prefetch(rows).await
+/// One leader's pass over the states of a kind. Turns go on meanwhile, and write entries that need no check.
+pub(super) struct Check<'a> {
+    leader: &'a Leader,
+    name: &'a str,
+    kind: &'a dyn AnyKind,
+    /// The states that are not compared yet.
+    rest: Span,
+    /// An unreadable state has kept its entries. Another build may read it, so this check cannot replace that build's.
+    has_skipped: bool,
 }
 
-/// The entries of a key, if it still has this state. A turn since has indexed its own state. One that only renewed the row has not.
-pub(super) fn entries_of(cached: &Cached<'_>, key: &Key, state: &Tagged) -> Result<Option<Entries>, Unread> {
-    let current = cached.get::<Expiring<Tagged>>(&state_row(key.as_str()))?;
-    current.filter(|current| current.value == *state).map(|_| Entries::read(cached, key)).transpose()
-}
+impl<'a> Check<'a> {
+    pub(super) fn new(leader: &'a Leader, name: &'a str, kind: &'a dyn AnyKind) -> Self {
+        let first = state_row(&format!("{name}/"));
+        Self { leader, name, kind, rest: Span::new(first.clone(), end_of(&first)), has_skipped: false }
+    }
 
-/// Compares the first states of a span, and advances it. If an index differs, it becomes incomplete, and the span empty: its build
-/// brings all indexes of the kind up to date.
-pub(super) async fn check_page(
-    leader: &Leader,
-    name: &str,
-    kind: &dyn AnyKind,
-    span: &mut Span,
-) -> Result<(), Broken> {
-    let (health, reading) = (&leader.term.health, leader.state().gate.read(span.clone(), PAGE_ROWS.get()));
-    let page = reading.page().await?;
-    prefetch_entries(leader, &page).await?;
-    span.advance(page.next);
-    for (row, value) in page.rows {
-        let stored = health.decode::<Expiring<Tagged>>(&value)?.value;
-        let Ok((values, _)) = kind.examine(&leader.node.system, &stored) else { continue };
-        let key = health.parsed(parse_state(&row))?;
-        let (mut state, entries) = leader.lock_with(|_, cached| entries_of(cached, &key, &stored)).await?;
-        let Some(Entries(entries)) = entries else { continue };
+    pub(super) fn is_done(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    /// Compares at full speed, until each index is known to be right as far as it is built.
+    pub(super) async fn resolve_doubts(&mut self) -> Result<(), Broken> {
+        // Another function may have computed their entries. Queries wait for these turns in any case.
+        let prepared = self.leader.state().locks.changing(self.name);
+        locks::await_free(self.leader, prepared).await;
+        let mut pages = 0;
+        while !self.confirm(pages >= FIRST_PAGES) {
+            self.compare_page().await?;
+            pages += 1;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Ends the doubt about the indexes that need no further comparison. Returns whether that holds for all.
+    fn confirm(&self, trusts_fingerprints: bool) -> bool {
+        let mut is_all = true;
+        for (name, index) in self.leader.state().indexes.of_kind_mut(self.name) {
+            let Some(own) = self.kind.fingerprint(name) else { continue };
+            index.is_confirmed |= self.is_done()
+                || !index.covers(&self.rest.from)
+                || (trusts_fingerprints && index.fingerprint == Some(own));
+            is_all &= index.is_confirmed;
+        }
+        is_all
+    }
+
+    /// Stores for later leaders that the indexes are those of this build. Returns false if the store's version is too low for that.
+    pub(super) fn record(&self) -> Result<bool, Broken> {
+        let has_version = self.leader.has_version(Fingerprint::STORE_VERSION)?;
+        let state = &mut *self.leader.state();
         let mut writes = Vec::new();
-        for (index_name, wanted) in &values {
-            let registered =
-                state.indexes.registered.get_mut(name).and_then(|indexes| indexes.get_mut(index_name));
-            let Some(index) = registered.filter(|index| index.version == kind.version()) else { continue };
-            let is_built = index.next.as_ref().is_none_or(|next| row < *next);
-            if is_built
-                && !entries.iter().filter(|(id, _)| *id == index.id).map(|(_, value)| value).eq(wanted)
-            {
-                host::reached("the function of an index has changed");
-                tracing::info!(
-                    kind = name,
-                    index = index_name,
-                    "an index is built again, because its function has changed"
-                );
-                index.next = Some(state_row(&format!("{name}/")));
-                writes.push((registration(name, index_name), Some(encode(index))));
+        for (name, index) in state.indexes.of_kind_mut(self.name) {
+            let Some(own) = self.kind.fingerprint(name) else { continue };
+            let is_proven = index.fingerprint == Some(own) || (has_version && !self.has_skipped);
+            if index.attribute(self.kind.version(), is_proven.then_some(own)) {
+                writes.push(index.write(self.name, name));
             }
         }
         if !writes.is_empty() {
-            leader.submit(&mut state, writes, []);
-            span.advance(None);
-            break;
+            self.leader.submit(state, writes, []);
+        }
+        Ok(has_version)
+    }
+
+    /// Compares the next states. An index becomes incomplete from the first one that differs.
+    pub(super) async fn compare_page(&mut self) -> Result<(), Broken> {
+        let mut indexes = Vec::new();
+        for (place, name) in self.kind.indexes().into_iter().enumerate() {
+            let index = self.leader.state().indexes.get(self.name, name).cloned();
+            indexes.extend(index.map(|index| (place, name, index)));
+        }
+        let mut first_differences = BTreeMap::new();
+        for (row, stored, entries) in self.read_page().await? {
+            let values = self.kind.index_values(&self.leader.node.system, &stored);
+            self.has_skipped |= values.is_none();
+            for (place, name, index) in indexes.iter().filter(|(.., index)| index.covers(&row)) {
+                let is_stored = |wanted: &BTreeSet<Bytes>| entries.values(index.registered.id).eq(wanted);
+                let is_right = match &values {
+                    Some(values) => values[*place].as_ref().is_some_and(is_stored),
+                    None => index.registered.version == self.kind.version(),
+                };
+                if !is_right {
+                    first_differences.entry(*name).or_insert_with(|| row.clone());
+                }
+            }
+        }
+        self.make_incomplete(first_differences);
+        Ok(())
+    }
+
+    /// The rows of the next states, each with its value and its entries at one moment.
+    async fn read_page(&mut self) -> Result<Vec<(Bytes, Tagged, Entries)>, Broken> {
+        // Both kinds of rows are in the order of the servers' keys, so two scans replace a lookup for each key.
+        let sibling = |kind: Row, row: &[u8]| ordered::joined(kind.prefix(), &row[1..]);
+        let of_entries = Span::new(
+            sibling(Row::EntriesOfKey, &self.rest.from),
+            sibling(Row::EntriesOfKey, &self.rest.until),
+        );
+        let (states, entries) = {
+            let gate = &self.leader.state().gate;
+            (gate.read(self.rest.clone(), PAGE_ROWS.get()), gate.read(of_entries, PAGE_ROWS.get()))
+        };
+        let states = states.page().await?;
+        let entries = entries.page().await?;
+        let ends = [states.next, entries.next.map(|row| sibling(Row::State, &row))];
+        self.rest.advance(ends.into_iter().flatten().min());
+
+        let health = &self.leader.term.health;
+        let mut page = Vec::new();
+        for (row, value) in states.rows.into_iter().take_while(|(row, _)| *row < self.rest.from) {
+            let own = match entries.rows.binary_search_by(|(other, _)| other[1..].cmp(&row[1..])) {
+                Ok(place) => Entries(health.decode(&entries.rows[place].1)?),
+                Err(_) => Entries::default(),
+            };
+            page.push((row, health.decode::<Expiring<Tagged>>(&value)?.value, own));
+        }
+        Ok(page)
+    }
+
+    fn make_incomplete(&self, mut first_differences: BTreeMap<&str, Bytes>) {
+        let state = &mut *self.leader.state();
+        let mut writes = Vec::new();
+        for (name, index) in state.indexes.of_kind_mut(self.name) {
+            let Some(row) = first_differences.remove(name.as_str()) else { continue };
+            host::reached("the function of an index has changed");
+            if index.fingerprint == self.kind.fingerprint(name) {
+                tracing::warn!(
+                    kind = self.name,
+                    index = name,
+                    "an index is built again: its function is not pure, or has changed without its revision"
+                );
+            } else {
+                tracing::info!(
+                    kind = self.name,
+                    index = name,
+                    "an index is built again, because its function has changed"
+                );
+            }
+            index.registered.next = Some(row);
+            index.example.take();
+            writes.push(index.write(self.name, name));
+        }
+        if !writes.is_empty() {
+            self.leader.submit(state, writes, []);
         }
     }
-    Ok(())
 }
 
-const PAGE_ROWS: Limit = Limit::new("states of a page of an index's check", 256, 1);
+const PAGE_ROWS: Limit = Limit::new("states of a page of an index's check", 512, 1);
+/// Queries wait for these even if the fingerprint matches. That takes less time than an election, and finds most broken promises.
+const FIRST_PAGES: usize = 16;

@@ -1,4 +1,4 @@
-//! Deletes receipts and idle keys when their shard time has come.
+//! Deletes receipts, idle keys and the rows of interrupted put-backs when their shard time has come.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{Cached, Leader, State, mailbox};
 use crate::collections::garbage;
-use crate::format::rows::collections::elements;
+use crate::format::rows::collections::{elements, parse_lease};
 use crate::format::rows::reminders::scheduled;
 use crate::format::rows::turns::parse_state;
 use crate::format::rows::{self, Expiring, Row, Write};
@@ -65,7 +65,7 @@ enum Fate {
     Unindexed,
     /// It is checked again at this shard time.
     Kept(u64),
-    /// With the writes that remove its key's index entries and collections.
+    /// With the writes that remove its key's index entries and collections, or the rows that it leases.
     Expired(Vec<Write>),
 }
 
@@ -97,8 +97,9 @@ fn judge(leader: &Leader, state: &State, cached: &Cached<'_>, row: &[u8]) -> Res
         return Ok(Fate::Unindexed);
     };
     let (now_ms, key) = (state.gate.time_ms(), parse_state(row));
+    let lease = parse_lease(row);
     let (expires_ms, is_in_use) = match &key {
-        None => (expires_ms, false),
+        None => (expires_ms, lease.as_ref().is_some_and(|(key, _)| state.putting_back.contains(key))),
         // The kind's current setting decides, so a program that keeps keys longer keeps the old ones too.
         Some(key) => match leader.node.kind(key.kind()).ok().and_then(|kind| kind.options().delete_after) {
             None => (expires_ms, true),
@@ -120,6 +121,16 @@ fn judge(leader: &Leader, state: &State, cached: &Cached<'_>, row: &[u8]) -> Res
     if let Some(key) = &key {
         indexes::Entries::read(cached, key)?.remove(key, &mut removals);
         removals.extend(garbage::may_have_rows(cached, key)?.then(|| garbage::of_key(state, key)));
+    }
+    if let Some((key, staging)) = &lease {
+        let marker = elements(key, *staging);
+        // A leader of 0.1.4 ends a put-back by deleting only the marker.
+        if cached.bytes(&marker)?.is_some()
+            && let Some(Expiring { value: end, .. }) = cached.get(row)?
+        {
+            removals.push(rows::collections::garbage(&marker, elements(key, end)));
+            removals.push((marker, None));
+        }
     }
     Ok(Fate::Expired(removals))
 }

@@ -17,6 +17,7 @@ mod splitting;
 pub(crate) mod testing;
 mod version;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 
@@ -95,6 +96,8 @@ pub(crate) struct State {
     pub(crate) streams: Streams,
     pub(crate) locks: Locks,
     pub(crate) transactions: Running,
+    /// The keys that are in a step of a put-back. Their staged rows must not expire now.
+    pub(crate) putting_back: BTreeSet<Key>,
     /// A split waits for the leader to become quiet.
     is_paused: bool,
     /// A split waits for the prepared turns to finish.
@@ -154,6 +157,7 @@ impl Leader {
             streams: Streams::load(&term, &gate)?,
             locks: Locks::load(&term, &gate)?,
             transactions: Running::default(),
+            putting_back: BTreeSet::new(),
             is_paused: false,
             is_draining: false,
             is_over: false,

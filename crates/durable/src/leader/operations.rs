@@ -33,12 +33,13 @@ impl Leader {
             return self.execute(operation, trailer, responder);
         };
         let leader = Arc::clone(self);
+        let trailer = trailer.to_vec();
         self.spawn(async move {
             let (place, patience) = (leader.waiting_reads.try_acquire(), responder.remaining() / 2);
             if place.is_ok()
                 && tokio::time::timeout(patience, locks::await_free(&leader, prepared)).await.is_ok()
             {
-                leader.execute(operation, &[], responder);
+                leader.execute(operation, &trailer, responder);
             } else {
                 let cause =
                     Error::unavailable(format_args!("`{first}` waits for the outcome of a transaction"));
@@ -86,12 +87,13 @@ impl Leader {
             Operation::EndTurn(key) => running::end_turn(self, &key, responder),
             Operation::Page { table, span, limit } => {
                 let (leader, limit) = (leader(), usize::try_from(limit).unwrap_or(usize::MAX));
+                let expected = postcard::from_bytes(trailer).unwrap_or(None);
                 let find = move |state: &State, cached: &Cached<'_>| match &table {
                     Table::Collection { key, field } => {
                         collections::page(&leader, (state, cached), key, field, span.clone(), limit)
                     }
                     Table::Index { kind, name } => {
-                        Ok(indexes::page(&leader, state, (kind, name), &span, limit))
+                        indexes::page(&leader, (state, cached), (kind, name), expected, &span, limit)
                     }
                 };
                 reads::answer(self, find, responder);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use netkernel::{Responder, host};
+use serde::Serialize;
 use shards::rows::Span;
 use shards::{Broken, Reading, Unread};
 use tokio::sync::Notify;
@@ -29,13 +30,19 @@ pub(crate) enum Found {
 pub(crate) type Ready = Option<Found>;
 
 impl Found {
-    /// A page of the rows under a prefix, without that prefix.
-    pub(crate) fn page(state: &State, prefix: Bytes, span: &Span, limit: usize) -> Self {
+    /// A page of the rows under a prefix, without that prefix. Earlier releases ignore the trailer.
+    pub(crate) fn page_with(
+        state: &State,
+        prefix: Bytes,
+        span: &Span,
+        limit: usize,
+        trailer: impl Serialize + Send + 'static,
+    ) -> Self {
         let reading = state.gate.read(ordered::under(&prefix, span), limit.min(ROWS_MAX));
         Self::Later(
             Box::new(reading),
             usize::MAX,
-            Box::new(move |page| Reply::done(&rows::without_prefix(page, &prefix))),
+            Box::new(move |page| Reply::done(&(rows::without_prefix(page, &prefix), trailer))),
         )
     }
 

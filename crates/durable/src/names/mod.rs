@@ -38,6 +38,7 @@ mod sort_key;
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use genserver::{Cx, GenServer, Routes, Wire};
@@ -46,6 +47,9 @@ use serde::de::DeserializeOwned;
 
 pub use self::sort_key::SortKey;
 use crate::client::Client;
+use crate::effects::emit_checked;
+use crate::format::encoding::keys::Order;
+use crate::indexes::function::Function;
 use crate::kind::AnyKind;
 use crate::{
     Caller, Durable, DurableCx, Events, Follower, Kind, Log, Map, Query, Registers, Service, SpawnError,
@@ -103,10 +107,10 @@ impl<S: GenServer + Wire> Server<S> {
 
     /// An index of this kind. `values` returns the values under which a key is found: none, one, or up to 64.
     ///
-    /// It must be a pure function. **Give the index a new name when its function changes.**
+    /// It must be a pure function. A deploy may change it, as [`Kind::index`] describes.
     #[must_use]
     pub const fn index<K: SortKey>(self, name: &'static str, values: fn(&S) -> Vec<K>) -> Index<S, K> {
-        Index { kind: self, name: checked(name, NAME_BYTES_MAX), values }
+        Index { kind: self, name: checked(name, NAME_BYTES_MAX), values, revision: None }
     }
 
     /// A [`Map`] or [`Log`] in the state. `path` is the field's name as serde writes it, or a path such as `carts.open`.
@@ -153,9 +157,20 @@ pub struct Index<S, K> {
     kind: Server<S>,
     name: &'static str,
     values: fn(&S) -> Vec<K>,
+    revision: Option<&'static str>,
 }
 
 impl<S, K> Index<S, K> {
+    /// Promises that all builds with this revision have the same function. After a deploy, queries then do not wait until each shard
+    /// has read all its states. Use it for a kind with millions of keys.
+    ///
+    /// **Change it whenever the function's results may change**, also through a function that it calls or a field's default.
+    /// Otherwise queries get the old entries until a check in the background, of 1,000 states a second, finds a difference.
+    #[must_use]
+    pub const fn revision(self, revision: &'static str) -> Self {
+        Self { revision: Some(revision), ..self }
+    }
+
     /// The kind that it orders.
     #[must_use]
     pub const fn kind(self) -> Server<S> {
@@ -167,7 +182,7 @@ impl<S: GenServer + Wire> Kind<S> {
     /// Maintains a declared index, as [`index`](Self::index) describes.
     #[must_use]
     pub fn indexed_by<K: SortKey>(self, index: Index<S, K>) -> Self {
-        self.index(index.name, index.values)
+        self.with_index(index.name, Function::of_pointer(index.values, index.revision))
     }
 }
 
@@ -175,7 +190,7 @@ impl<S, K: SortKey> Name for Index<S, K> {
     type Handle = Query<K, String>;
 
     fn handle(self, store: &Caller) -> Self::Handle {
-        store.kind::<S>(self.kind.name).index(self.name)
+        store.kind::<S>(self.kind.name).index(self.name).with_exact_keys().in_order(Order::AsWritten)
     }
 }
 
@@ -201,7 +216,11 @@ pub struct Field<C> {
 
 /// Reads a [`Field`] of any key. No handler runs.
 #[derive(Debug)]
-pub struct FieldReader<C> {
+pub struct FieldReader<C>(AnyReader<C>);
+
+/// A [`FieldReader`] dereferences to this, so that it also reads a map whose keys lack `PartialOrd`.
+#[derive(Debug)]
+pub struct AnyReader<C> {
     servers: Durable<()>,
     field: Field<C>,
 }
@@ -210,14 +229,29 @@ impl<C> Name for Field<C> {
     type Handle = FieldReader<C>;
 
     fn handle(self, store: &Caller) -> FieldReader<C> {
-        FieldReader { servers: store.kind(self.kind), field: self }
+        FieldReader(AnyReader { servers: store.kind(self.kind), field: self })
     }
 }
 
-impl<K: DeserializeOwned, V: DeserializeOwned> FieldReader<Map<K, V>> {
-    /// The entries of a key's map.
+impl<C> Deref for FieldReader<C> {
+    type Target = AnyReader<C>;
+
+    fn deref(&self) -> &AnyReader<C> {
+        &self.0
+    }
+}
+
+impl<K: Serialize + DeserializeOwned + PartialOrd, V: DeserializeOwned> FieldReader<Map<K, V>> {
+    /// The entries of a key's map. Keys without `PartialOrd` have this method too.
     pub fn rows(&self, key: impl AsRef<str>) -> Query<K, V> {
-        self.servers.rows(key, self.field.name)
+        self.servers.rows(key, self.field.name).with_exact_keys().in_order(Order::of::<K>())
+    }
+}
+
+impl<K: DeserializeOwned, V: DeserializeOwned> AnyReader<Map<K, V>> {
+    /// The entries of a key's map, in the order that a derived `PartialOrd` would have.
+    pub fn rows(&self, key: impl AsRef<str>) -> Query<K, V> {
+        self.servers.rows(key, self.field.name).in_order(Order::AsWritten)
     }
 }
 
@@ -248,7 +282,7 @@ impl<E: Serialize + DeserializeOwned + 'static> EventStream<E> {
 
     /// Appends an event in the same write as the handler's turn, as [`DurableCx::emit`] describes.
     pub fn emit<S: GenServer>(self, cx: &mut Cx<S>, event: &E) {
-        cx.emit(self.name, event);
+        emit_checked(cx, self.name, event, |encoded| genserver::cbor::check_variants_in(event, encoded));
     }
 
     /// Finds the mistakes in a stream that [`declare`](Self::declare) would, without a node.

@@ -21,7 +21,7 @@ use crate::error::Error;
 use crate::format::rows::transactions::{Prepared, TurnRecord, parse_prepared, prepared};
 use crate::format::rows::{self, Row, Write};
 use crate::format::wire::{Attempt, Fate, Operation, Reply, Table};
-use crate::indexes::Entries;
+use crate::indexes::{self, Entries};
 use crate::leader::{Cached, Leader, Release, State};
 use crate::status::{Problem, REPORTED_MAX};
 
@@ -117,6 +117,13 @@ impl Locks {
         prepared.map(|(key, lock)| (key.clone(), lock.turn.attempt.id)).collect()
     }
 
+    /// The prepared turns that change the rows of a kind.
+    pub(crate) fn changing(&self, kind: &str) -> Vec<(Key, u64)> {
+        let mut turns = self.all_prepared();
+        turns.retain(|(key, _)| key.kind() == kind && self.by_key[key].turn.record.changes_rows());
+        turns
+    }
+
     /// The prepared turns that a read would miss. Their callers may have a reply already.
     pub(crate) fn read_by(&self, operation: &Operation) -> Vec<(Key, u64)> {
         let is_read = |key: &Key, record: &TurnRecord| match operation {
@@ -180,8 +187,9 @@ pub(crate) fn prepare(leader: &Leader, state: &mut State, attempt: u64, keys: &[
             Some(_) if is_paused => return false,
             Some(lock) => {
                 lock.stage = Stage::Prepared;
-                let write = (prepared(key), Some(encode(&lock.turn)));
-                leader.submit(state, vec![write], []);
+                let mut writes = vec![(prepared(key), Some(encode(&lock.turn)))];
+                indexes::adopt(leader, state, key.kind(), &mut writes);
+                leader.submit(state, writes, []);
             }
             None if leader.term.keeps(Rule::FencePrepares) => return false,
             None => {}

@@ -2,6 +2,7 @@
 //!
 //! The rows may need several steps. They are *staged* under new ids, which no state names, and the last step replaces the state. A
 //! marker row precedes the staged rows. So whatever deletes them as garbage also shows the next step that they are gone.
+//! Each step renews a lease. If the next step never comes, the expiry of that lease deletes them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +18,7 @@ use super::receipts::{Answer, RequestId};
 use crate::error::Error;
 use crate::format::encoding::{self, READABLE_VERSION, ordered};
 use crate::format::registers::KIND_PREFIX;
-use crate::format::rows::collections::{GARBAGE, Header, elements, garbage};
+use crate::format::rows::collections::{GARBAGE, Header, elements, garbage, lease};
 use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::{self, Expiring, turns};
 use crate::format::wire::{PutBack, TURN_BYTES_MAX};
@@ -31,19 +32,19 @@ impl Active {
         request: RequestId,
         responder: Responder,
     ) -> Result<(), Broken> {
+        self.leader.state().putting_back.insert(self.key.clone());
         match self.plan_put_back(step).await? {
             Ok((record, staging)) => {
                 if matches!(record.fate, StateFate::Written { .. }) {
                     self.unload(Vec::new());
                 }
                 let answer = Answer { request, responder: Some(responder), reply: Ok(encode(&staging)) };
-                self.commit_record(record, Some(answer)).await
+                self.commit_record(record, Some(answer)).await?;
             }
-            Err(error) => {
-                self.refuse(responder, Err(error));
-                Ok(())
-            }
+            Err(error) => self.refuse(responder, Err(error)),
         }
+        self.leader.state().putting_back.remove(&self.key);
+        Ok(())
     }
 
     async fn plan_put_back(&mut self, step: &[u8]) -> Result<Result<(TurnRecord, u64), Error>, Broken> {
@@ -56,7 +57,11 @@ impl Active {
         };
         let staging = match continued {
             Some(staging) if self.is_staging(staging).await? => staging,
-            Some(_) => return Ok(Err(Error::unavailable("the key was deleted or put back meanwhile"))),
+            Some(_) => {
+                return Ok(Err(Error::unavailable(
+                    "the key was deleted or put back meanwhile, or a step came too late",
+                )));
+            }
             None => self.leader.state().gate.numbers().fetch_add(ids.len() as u64 + 2, Ordering::Relaxed) + 1,
         };
         let new_id = |id| ids.binary_search(&id).map_or(0, |place| staging + 1 + place as u64);
@@ -65,6 +70,15 @@ impl Active {
             record.writes.push((ordered::joined(&elements(&self.key, new_id(id)), &suffix), Some(value)));
         }
         record.writes.push((elements(&self.key, staging), state.is_none().then(Bytes::new)));
+        let lease = lease(&self.key, staging);
+        if state.is_none() {
+            let expires_ms = self.leader.state().gate.time_ms().saturating_add(LEASE_MS);
+            let end = Expiring { expires_ms: Some(expires_ms), value: staging + 1 + ids.len() as u64 };
+            record.writes.push((rows::expiry(expires_ms, &lease), Some(Bytes::new())));
+            record.writes.push((lease, Some(encode(&end))));
+        } else {
+            record.writes.push((lease, None));
+        }
         if let Some(state) = state
             && let Err(error) =
                 self.plan_state(&*kind, (renumbered(state, &new_id), staging), &mut record).await?
@@ -151,3 +165,5 @@ fn renumbered(state: Tagged, new_id: &impl Fn(u64) -> u64) -> Tagged {
 
 /// The largest state or row with its field names, and its framing.
 const STEP_BYTES_MAX: usize = 2 * TURN_BYTES_MAX + (64 << 10);
+/// Far above the default timeout of a step.
+const LEASE_MS: u64 = 60_000;

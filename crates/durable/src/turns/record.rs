@@ -77,8 +77,8 @@ impl TurnRecord {
     ) -> Planned<'a> {
         let mut indexed = indexes::Planned::default();
         match &self.fate {
-            StateFate::Written { version, indexed: values, .. } => {
-                indexed = indexes::plan(state, (key, entries), *version, values);
+            StateFate::Written { indexed: values, .. } => {
+                indexed = indexes::plan(state, (key, entries), values);
             }
             StateFate::Deleted => entries.remove(key, &mut indexed.writes),
             StateFate::Unchanged => {}

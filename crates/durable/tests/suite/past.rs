@@ -1,5 +1,6 @@
 //! Reading keys from the archive, and putting them back.
 
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use durable::macros::Wire;
@@ -135,9 +136,51 @@ fn a_key_with_more_rows_than_a_turn_can_write_changes_in_one_step_or_not_at_all(
             }
         };
         tokio::join!(past.put_back(), watch).0.unwrap();
-        tokio::time::sleep(5 * SECOND).await;
+        // Longer than the lease of its staged rows.
+        tokio::time::sleep(90 * SECOND).await;
         let rows = store.kind::<Shelf>(KIND).rows::<u64, String>("large", "large").take(99).await.unwrap();
         assert_eq!((rows.len(), differences(&past).await.len()), (8, 0));
+    });
+}
+
+#[test]
+fn the_rows_of_an_interrupted_put_back_are_deleted_also_after_a_restart_or_restore() {
+    let file = Arc::new(OnceLock::new());
+    let taken = Arc::clone(&file);
+    let only_live_rows_stay = async |site: Site| {
+        site.world.run_for(90 * SECOND).await;
+        assert_eq!(site.backup().await.1.rows, 1);
+        assert_eq!(site.call("large", [Step::Entry(0)]).await?[0], "Some(7)");
+        Ok(())
+    };
+    in_a_world(move |world| {
+        let taken = Arc::clone(&taken);
+        async move {
+            let settings = shards(1).archive(MemoryObjects::default().archive());
+            let site = Site::start(&world, 1, (build(kind), settings), None).await?;
+            world.run_for(10 * SECOND).await;
+            site.with(async |store| {
+                call(&store, "large", Vec::from_iter((0..4).map(|_| Step::PushLarge(200_000)))).await;
+                let past = past(&store, "large", moment().await).await;
+                call(&store, "large", [Step::Stop]).await;
+                tokio::time::sleep(SECOND).await;
+                tokio::select! {
+                    biased;
+                    ended = past.put_back() => panic!("it was not interrupted: {ended:?}"),
+                    _ = call(&store, "large", [Step::Push(7)]) => {}
+                }
+            })
+            .await;
+            let (backup, contents) = site.backup().await;
+            assert!(contents.rows > 1, "nothing was staged");
+            taken.get_or_init(|| Arc::new(backup));
+            site.restart().await;
+            only_live_rows_stay(site).await
+        }
+    });
+    in_a_world(move |world| {
+        let backup = file.get().cloned();
+        async move { only_live_rows_stay(Site::start(&world, 1, (build(kind), shards(1)), backup).await?).await }
     });
 }
 

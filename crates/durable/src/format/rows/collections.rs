@@ -5,6 +5,7 @@
 //! | `G` first key of a range to delete | the end of that range |
 //! | `K` key, id of the collection, [ordered](crate::format::encoding::ordered) key or number | an element, in CBOR |
 //! | `K` key, a number that is no collection's id | nothing: the collections with the next ids are being put back |
+//! | such a marker, `0xFF`, `lease` | the expiring id that follows theirs. They become garbage when it expires |
 
 use bytes::Bytes;
 use keyed::Key;
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use shards::rows::Span;
 
 use crate::format::encoding::{self, Tree, ordered};
-use crate::format::rows::{Row, Write, of_key};
+use crate::format::rows::{Row, Write, of_key, parse_keyed};
 
 /// What a state holds of a collection. The id is 0 until it has a row, and is never used again for its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +84,20 @@ impl Header {
 pub(crate) fn elements(key: &Key, id: u64) -> Bytes {
     of_key(Row::Element, key, &[&id.to_be_bytes()])
 }
+
+/// The row that limits how long the rows after a marker stay staged. A leader of 0.1.4 lets only this row expire.
+pub(crate) fn lease(key: &Key, staging: u64) -> Bytes {
+    ordered::joined(&elements(key, staging), LEASE)
+}
+
+pub(crate) fn parse_lease(row: &[u8]) -> Option<(Key, u64)> {
+    let marker = row.strip_suffix(LEASE).filter(|_| Row::of(row) == Some(Row::Element))?;
+    let (key, staging) = parse_keyed(marker)?;
+    Some((key, u64::from_be_bytes(staging.try_into().ok()?)))
+}
+
+/// No key of an element begins with its first byte.
+const LEASE: &[u8] = b"\xFFlease";
 
 /// The write that has `from..until` deleted. No row may be written there again.
 pub(crate) fn garbage(from: &[u8], until: Bytes) -> Write {

@@ -2,7 +2,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `B` kind, `/`, name | a [`Registered`] index |
+//! | `B` kind, `/`, name | a [`Registered`] index, which its [`Fingerprint`] may follow |
 //! | `E` id of the index, [ordered](crate::format::encoding::ordered) value, name of the key | nothing |
 //! | `J` key | the ids and values of its `E` rows, so that any build can delete them |
 
@@ -14,12 +14,26 @@ use crate::format::rows::Row;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Registered {
-    /// An index that is built again gets a new one.
+    /// An index that was dropped gets a new one.
     pub(crate) id: u64,
-    /// Of the state's type. Another version may have another function.
+    /// Of the state's type. A leader of 0.1.4 with another version builds the index again.
     pub(crate) version: u16,
     /// The first state that may not be indexed yet. `None` if the index is complete.
     pub(crate) next: Option<Bytes>,
+}
+
+impl Registered {
+    /// The version of an index that builds with different versions have written, until a leader has checked it.
+    pub(crate) const MIXED: u16 = u16::MAX;
+}
+
+/// Identifies the function of an index. Equal functions may have different fingerprints.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fingerprint(pub(crate) u64);
+
+impl Fingerprint {
+    /// The version of the store that it needs. A leader of 0.1.4 would write its own entries without removing it.
+    pub(crate) const STORE_VERSION: u32 = 4;
 }
 
 pub(crate) fn registration(kind: &str, name: &str) -> Bytes {

@@ -1,0 +1,119 @@
+//! The function of an index, and the fingerprint by which a later leader recognises it.
+
+use std::any::TypeId;
+use std::collections::BTreeSet;
+use std::hash::{Hash, Hasher};
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+use netkernel::host;
+use serde::Serialize;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+
+use crate::format::encoding::ordered;
+use crate::format::rows::indexes::Fingerprint;
+use crate::server::contain;
+
+pub(crate) struct Function<S> {
+    values: Box<Encoder<S>>,
+    /// Tells it from the other functions of its program. `None` for a closure that captures values, such as settings.
+    code: Option<u64>,
+    /// The program's promise that all functions with this revision are equal.
+    revision: Option<String>,
+    fingerprint: OnceLock<Fingerprint>,
+}
+
+type Encoder<S> = dyn Fn(&S) -> Result<Vec<Bytes>, String> + Send + Sync;
+
+impl<S: 'static> Function<S> {
+    pub(crate) fn new<F, I>(values: F, revision: Option<&str>) -> Self
+    where
+        F: Fn(&S) -> I + Send + Sync + 'static,
+        I: IntoIterator<Item: Serialize>,
+    {
+        let encoded = move |state: &S| {
+            values(state).into_iter().take(VALUES_MAX + 1).map(|value| ordered::encode(&value)).collect()
+        };
+        Self {
+            values: Box::new(encoded),
+            code: (size_of::<F>() == 0).then(|| hash(TypeId::of::<(S, F)>(), 0)),
+            revision: revision.map(str::to_owned),
+            fingerprint: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn of_pointer<K: Serialize + 'static>(
+        values: fn(&S) -> Vec<K>,
+        revision: Option<&str>,
+    ) -> Self {
+        // Each process has the program at another address, but its functions keep their distances.
+        let offset = (values as *const ()).addr().wrapping_sub((hash as *const ()).addr());
+        Self { code: Some(hash(TypeId::of::<(S, K)>(), offset)), ..Self::new(values, revision) }
+    }
+
+    /// The ordered values that a state has in the index.
+    pub(crate) fn values(&self, state: &S) -> Result<BTreeSet<Bytes>, String> {
+        let values = contain(|| (self.values)(state)).map_err(|_| "its function panicked")??;
+        if values.len() > VALUES_MAX {
+            return Err(format!("a state has more than {VALUES_MAX} values"));
+        }
+        Ok(values.into_iter().collect())
+    }
+
+    /// `types` has the tags and versions of the states that its kind reads.
+    pub(crate) fn fingerprint(&self, build: Option<&str>, types: &[(&str, u16)]) -> Fingerprint {
+        *self.fingerprint.get_or_init(|| {
+            let code = build.zip(self.code).filter(|_| self.revision.is_none());
+            match (&self.revision, code) {
+                // Only this process knows that the function is still the same.
+                (None, None) => Fingerprint(host::random()),
+                identity => Fingerprint(xxh3_64(&shards::encode(&(identity, types)))),
+            }
+        })
+    }
+}
+
+fn hash(types: TypeId, offset: usize) -> u64 {
+    let mut hasher = Xxh3::new();
+    (types, offset).hash(&mut hasher);
+    hasher.finish()
+}
+
+/// How many values one state may have in one index.
+const VALUES_MAX: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn in_build(build: &str, function: &Function<u8>) -> Fingerprint {
+        function.fingerprint(Some(build), &[])
+    }
+
+    #[test]
+    fn a_function_is_recognised_only_in_its_own_build() {
+        let functions: [fn() -> Function<u8>; 4] = [
+            || Function::new(|state: &u8| Some(*state), None),
+            || Function::new(|state: &u8| Some(*state / 2), None),
+            || Function::of_pointer(|state| vec![*state], None),
+            || Function::of_pointer(|state| vec![*state / 2], None),
+        ];
+        let mut seen = Vec::new();
+        for function in functions {
+            let fingerprint = in_build("a", &function());
+            assert_eq!(fingerprint, in_build("a", &function()));
+            assert_ne!(fingerprint, in_build("b", &function()));
+            assert_ne!(function().fingerprint(None, &[]), function().fingerprint(None, &[]));
+            assert!(!seen.contains(&fingerprint));
+            seen.push(fingerprint);
+        }
+    }
+
+    #[test]
+    fn a_closure_with_a_setting_is_recognised_only_by_its_revision() {
+        let above = |limit: u8, revision| Function::new(move |state: &u8| Some(*state > limit), revision);
+        assert_ne!(in_build("a", &above(1, None)), in_build("a", &above(2, None)));
+        assert_eq!(in_build("a", &above(1, Some("1"))), in_build("b", &above(1, Some("1"))));
+        assert_ne!(in_build("a", &above(1, Some("1"))), in_build("a", &above(2, Some("2"))));
+    }
+}
