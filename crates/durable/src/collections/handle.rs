@@ -16,6 +16,7 @@ use shards::rows::Span;
 use super::elements;
 use super::gaps::Gaps;
 use crate::error::Error;
+use crate::format::encoding::keys::Class;
 use crate::format::encoding::{self, ordered};
 use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Page};
@@ -38,9 +39,13 @@ pub(super) struct Core {
     /// Whether it has changed since its server was loaded, or since the last turn.
     pub(super) is_dirty: bool,
     pub(super) owner: Owner,
+    are_keys_checked: bool,
     /// A change that was invalid. No state with this collection is stored any more.
     error: Option<String>,
 }
+
+/// A [`check`](encoding::keys::check) of some type.
+pub(super) type CheckKey = fn(&[u8]) -> Result<(), String>;
 
 pub(super) enum Owner {
     /// It is new, and lives in memory.
@@ -70,6 +75,7 @@ impl Handle {
             gaps: Gaps::default(),
             is_dirty: false,
             owner,
+            are_keys_checked: true,
             error: None,
         })))
     }
@@ -165,17 +171,60 @@ impl Handle {
     /// The value of a key, for the handler.
     pub(super) async fn value<T: Serialize + DeserializeOwned>(&self, key: &Bytes) -> Option<T> {
         let stored = self.get(key).await?;
-        let (value, ignored) = self.decode(&stored).await;
-        elements::settle(self, (key, &stored), &value, &ignored, elements::Read::Alone);
-        Some(value)
+        Some(self.settled(key, &stored).await)
     }
 
-    /// Reports it if keys like this one do not sort as their values do.
-    pub(super) fn check_order<K: DeserializeOwned>(&self, key: &[u8]) {
+    /// Like [`value`](Self::value), for a row that has been read.
+    pub(super) async fn settled<T: Serialize + DeserializeOwned>(&self, key: &Bytes, stored: &Bytes) -> T {
+        let (value, ignored) = self.decode(stored).await;
+        elements::settle(self, (key, stored), &value, &ignored, elements::Read::Alone);
+        value
+    }
+
+    pub(super) fn report_unsorted(&self, key_type: &'static str, wrapper: &'static str) {
         let leader = self.core().source().and_then(|source| source.leader.upgrade());
         if let Some(leader) = leader {
-            leader.node.client.check_order::<K>(key);
+            leader.node.client.report_unsorted(key_type, wrapper);
         }
+    }
+
+    /// Ends the turn if the keys at the ends of a map are from another type. It reads them once while its server is loaded.
+    pub(super) async fn check_keys(&self, class: Class, check: CheckKey) {
+        if class == Class::Untyped || self.core().are_keys_checked {
+            return;
+        }
+        for is_reverse in [false, true] {
+            for (key, _) in self.first_rows(Span { is_reverse, ..ordered::all() }, 1).await {
+                if let Err(reason) = check(&key) {
+                    return self.refuse_keys(reason).await;
+                }
+            }
+        }
+        self.core().are_keys_checked = true;
+    }
+
+    /// They are fewer than `limit` only if the span has no more.
+    pub(super) async fn first_rows(&self, mut span: Span, limit: usize) -> Vec<(Bytes, Bytes)> {
+        let mut rows = Vec::new();
+        let mut page_rows = limit.min(PAGE_ROWS_MAX);
+        while rows.len() < limit && !span.is_empty() {
+            let page = self.page(span.clone(), page_rows).await;
+            span.advance(page.next);
+            rows.extend(page.rows);
+            // Deleted rows count towards a page.
+            page_rows = (page_rows * 4).min(PAGE_ROWS_MAX);
+        }
+        rows.truncate(limit);
+        rows
+    }
+
+    /// Reports stored keys that do not fit their type, and ends the turn.
+    pub(super) async fn refuse_keys<R>(&self, reason: String) -> R {
+        let source = self.core().source();
+        if let Some(source) = source {
+            source.report_unreadable(reason.clone());
+        }
+        self.fail(Error::rolled_back(reason)).await
     }
 
     /// Reports a row that is no `T`, and ends the turn.
@@ -219,6 +268,7 @@ impl Handle {
             let state = state.as_mut().ok_or_else(|| D::Error::custom(ONLY_IN_STATE))?;
             let mut core = handle.core();
             core.stored = Some(header).filter(|header| header.id() > 0);
+            core.are_keys_checked = !matches!(header, Header::Map { len: 1.., .. });
             core.owner = state.source.clone().map_or(Owner::Nobody, Owner::Server);
             state.found.push(handle.clone());
             Ok(())
@@ -315,6 +365,7 @@ pub fn is_named_form() -> bool {
     STATE.with_borrow(|state| state.as_ref().is_some_and(|state| state.is_named))
 }
 
+pub(super) const PAGE_ROWS_MAX: usize = 1_024;
 const ONLY_IN_STATE: &str =
     "a `Map` or `Log` can only be in the state of a durable server, not in a reply, message or element";
 const GONE: &str = "this collection is no longer in the state of its durable server";

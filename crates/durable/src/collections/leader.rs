@@ -84,7 +84,23 @@ pub(crate) fn page(
         Err(error) => return Ok(Found::Now(Reply::Failed(error))),
     };
     header.clamp(&mut span);
-    Ok(Found::page(state, elements(key, header.id()), &span, limit))
+    let prefix = elements(key, header.id());
+    let example = match header {
+        Header::Map { len: 1.., .. } => any_key(cached, &prefix)?,
+        Header::Map { .. } | Header::Log { .. } => None,
+    };
+    Ok(Found::page_with(state, prefix, &span, limit, example))
+}
+
+/// A key of a map, which shows a caller whether its bounds have the right type.
+fn any_key(cached: &Cached<'_>, prefix: &[u8]) -> Result<Option<Bytes>, Unread> {
+    let all = ordered::under(prefix, &ordered::all());
+    for limit in [1, 32, DELETED_ROWS_MAX] {
+        if let Some((row, _)) = cached.scan(&all.from, &all.until, limit)?.rows.first() {
+            return Ok(Some(row.slice(prefix.len()..)));
+        }
+    }
+    Ok(None)
 }
 
 /// Answers when the log has entries from a position on, or after a while.
@@ -134,4 +150,6 @@ fn entries(
 }
 
 const ENTRIES_MAX: u64 = 256;
+/// A queue may begin with any number of deleted rows, and they are passed under the leader's lock.
+const DELETED_ROWS_MAX: usize = 1_024;
 const FIELDS_SHOWN: usize = 16;

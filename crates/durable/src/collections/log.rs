@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::elements;
 use super::handle::Handle;
 use super::range::Rows;
+use crate::format::encoding::keys::Order;
 use crate::format::encoding::ordered;
 use crate::format::rows::collections::Header;
 
@@ -98,7 +99,7 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
 
     /// The entries with numbers in a range.
     pub fn range(&self, numbers: impl RangeBounds<u64>) -> Rows<'_, u64, T> {
-        Rows::new(&self.handle, ordered::range(&numbers))
+        Rows::in_range(&self.handle, Order::AsWritten, &numbers)
     }
 }
 

@@ -1,9 +1,10 @@
 //! An ordered map in a durable server's state.
 
+use std::any::type_name;
 use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
-use std::ops::RangeBounds;
+use std::ops::{Deref, RangeBounds};
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -12,8 +13,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::elements;
 use super::handle::Handle;
 use super::range::Rows;
-use crate::format::encoding::ordered;
-use crate::format::encoding::unsorted::NumberRange;
+use crate::format::encoding::keys::{self, KeyModel, Order};
+use crate::format::encoding::{self, ordered};
 use crate::format::rows::collections::Header;
 
 /// An ordered map of any size, as a field of a durable server's state. A turn reads and writes only the entries that it uses.
@@ -28,8 +29,9 @@ use crate::format::rows::collections::Header;
 /// # }
 /// ```
 ///
-/// Integers, floats, strings, bytes, UUIDs and tuples of them sort as their values do. Wrap a `Decimal` in [`ByNumber`](crate::ByNumber),
-/// and a timestamp in [`ByTime`](crate::ByTime). Enums sort by the names of their variants.
+/// A range has the order of its keys' values, or fails. Some keys are not stored in that order, and at most 10,000 of those are sorted
+/// in memory. So wrap a `Decimal` in [`ByNumber`](crate::ByNumber) and a time with an offset in [`ByTime`](crate::ByTime), and use
+/// [`Descending`](crate::Descending) for `Reverse`. Variants sort in the order of their declaration, and are found under their aliases.
 /// A key cannot be a struct, and has at most 1,024 encoded bytes.
 ///
 /// Changes commit with their turn. If an entry cannot be read or stored, the turn is rolled back and its caller gets the error.
@@ -39,7 +41,10 @@ use crate::format::rows::collections::Header;
 /// # Panics
 ///
 /// If it is used after a turn has taken it out of its state, or if it fails outside a turn.
-pub struct Map<K, V> {
+pub struct Map<K, V>(AnyMap<K, V>);
+
+/// A [`Map`] dereferences to this, so that it also has ranges if its keys lack `PartialOrd`.
+pub struct AnyMap<K, V> {
     handle: Handle,
     entries: PhantomData<fn() -> (K, V)>,
 }
@@ -87,7 +92,8 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     where
         K: Borrow<Q>,
     {
-        self.handle.value(&ordered::encode(key).ok()?).await
+        let (key, stored) = self.find(ordered::encode(key).ok()?).await;
+        Some(self.handle.settled(&key, &stored?).await)
     }
 
     /// Whether a key has a value.
@@ -96,19 +102,17 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         K: Borrow<Q>,
     {
         let Ok(key) = ordered::encode(key) else { return false };
-        self.handle.get(&key).await.is_some()
+        self.find(key).await.1.is_some()
     }
 
     /// Sets the value of a key, and returns whether the key is new. Fields of the old value that this build does not know are kept.
     /// They stay with the key, and do not follow a value that is inserted elsewhere.
     pub async fn insert(&mut self, key: K, value: V) -> bool {
-        let readable = |key: Bytes| ordered::decode::<K>(&key).map(drop).map(|()| key);
-        let encoded =
-            ordered::encode(&key).and_then(readable).and_then(|key| Ok((key, elements::encode(&value)?)));
+        let encoded = keys::encode(&key).and_then(|key| Ok((key, elements::encode(&value)?)));
         let Ok((key, mut encoded)) = encoded.inspect_err(|reason| self.handle.reject(reason)) else {
             return false;
         };
-        let old = self.handle.get(&key).await;
+        let (key, old) = self.find(key).await;
         if let Some(old) = old.as_ref().filter(|old| **old != encoded) {
             let (_, ignored) = self.handle.decode::<V>(old).await;
             if !ignored.is_empty() {
@@ -131,30 +135,89 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         K: Borrow<Q>,
     {
         let Ok(key) = ordered::encode(key) else { return false };
-        let had = self.handle.get(&key).await.is_some();
+        let (key, old) = self.find(key).await;
+        let had = old.is_some();
         if had {
             self.set(key, None, true);
         }
         had
     }
 
-    /// The entries with keys in a range.
-    pub fn range(&self, keys: impl RangeBounds<K>) -> Rows<'_, K, V> {
-        if let Some(bound) = ordered::any_bound(&keys) {
-            self.handle.check_order::<K>(&bound);
+    /// Removes up to `limit` entries and returns them, in their stored order. It works even where ranges and lookups fail, so it can
+    /// move the entries to a map with another type of key. Move a large map in several turns.
+    pub async fn drain(&mut self, limit: usize) -> Vec<(K, V)> {
+        let mut entries = Vec::new();
+        for (key, value) in self.handle.first_rows(ordered::all(), limit).await {
+            match ordered::decode(&key).and_then(|(key, _)| Ok((key, encoding::decode(&value)?))) {
+                Ok(entry) => entries.push(entry),
+                Err(reason) => return self.handle.unreadable::<(K, V), _>(&reason).await,
+            }
+            self.set(key, None, true);
         }
-        Rows::new(&self.handle, ordered::range(&keys)).sorting(NumberRange::of(&keys))
+        entries
+    }
+
+    /// The bytes under which a key is stored or would be, and its value. A row keeps its bytes, so that an earlier build finds it too.
+    async fn find(&self, mut key: Bytes) -> (Bytes, Option<Bytes>) {
+        let model = KeyModel::of::<K>(Order::Unknown);
+        let others = match model.other_spellings(&key) {
+            Ok(others) => others,
+            Err(reason) => return self.handle.fail(crate::Error::rolled_back(reason)).await,
+        };
+        let mut found = self.handle.get(&key).await;
+        for other in others {
+            let Some(value) = self.handle.get(&other).await else { continue };
+            if found.replace(value).is_some() {
+                let reason = format!(
+                    "a key of the type `{}` has two rows, one of them under an alias: merge them into a new map with `drain`",
+                    type_name::<K>()
+                );
+                return self.handle.refuse_keys(reason).await;
+            }
+            key = other;
+        }
+        if found.is_none() {
+            self.handle.check_keys(model.class, keys::check::<K>).await;
+        }
+        (key, found)
+    }
+}
+
+impl<K: Serialize + DeserializeOwned + PartialOrd, V: Serialize + DeserializeOwned> Map<K, V> {
+    /// The entries with keys in a range. Keys without `PartialOrd` have this method too.
+    pub fn range(&self, keys: impl RangeBounds<K>) -> Rows<'_, K, V> {
+        Rows::in_range(&self.handle, Order::of::<K>(), &keys)
     }
 
     /// The entries whose key is a tuple that begins with this value, or with the elements of this tuple.
     pub fn prefix<P: Serialize + ?Sized>(&self, first: &P) -> Rows<'_, K, V> {
-        Rows::new(&self.handle, ordered::prefix(first))
+        Rows::with_prefix(&self.handle, Order::of::<K>(), first)
+    }
+}
+
+impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> AnyMap<K, V> {
+    /// As [`Map::range`], in the order that a derived `PartialOrd` would have.
+    pub fn range(&self, keys: impl RangeBounds<K>) -> Rows<'_, K, V> {
+        Rows::in_range(&self.handle, Order::AsWritten, &keys)
+    }
+
+    /// As [`Map::prefix`], in the order that a derived `PartialOrd` would have.
+    pub fn prefix<P: Serialize + ?Sized>(&self, first: &P) -> Rows<'_, K, V> {
+        Rows::with_prefix(&self.handle, Order::AsWritten, first)
+    }
+}
+
+impl<K, V> Deref for Map<K, V> {
+    type Target = AnyMap<K, V>;
+
+    fn deref(&self) -> &AnyMap<K, V> {
+        &self.0
     }
 }
 
 impl<K, V> Default for Map<K, V> {
     fn default() -> Self {
-        Self { handle: Handle::new(EMPTY), entries: PhantomData }
+        Self(AnyMap { handle: Handle::new(EMPTY), entries: PhantomData })
     }
 }
 
@@ -166,13 +229,19 @@ impl<K, V> Serialize for Map<K, V> {
 
 impl<'de, K, V> Deserialize<'de> for Map<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self { handle: Handle::deserialize(deserializer, EMPTY)?, entries: PhantomData })
+        Ok(Self(AnyMap { handle: Handle::deserialize(deserializer, EMPTY)?, entries: PhantomData }))
     }
 }
 
 impl<K, V> fmt::Debug for Map<K, V> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Map").field("len", &self.len()).finish_non_exhaustive()
+    }
+}
+
+impl<K, V> fmt::Debug for AnyMap<K, V> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("AnyMap").finish_non_exhaustive()
     }
 }
 

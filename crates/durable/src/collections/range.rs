@@ -1,80 +1,71 @@
 //! Reading a range of a collection within a turn.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::marker::PhantomData;
+use std::ops::RangeBounds;
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shards::rows::Span;
 
 use super::elements::{self, Settle};
-use super::handle::Handle;
+use super::handle::{CheckKey, Handle, PAGE_ROWS_MAX};
 use crate::error::Error;
-use crate::format::encoding::unsorted::{NumberRange, Scanned};
+use crate::format::encoding::keys::{self, Class, KeyModel, Order, Scan, Selection, Step};
 use crate::format::encoding::{self, ordered};
 
 /// A range of a [`Map`](crate::Map) or a [`Log`](crate::Log), in ascending order. It is read in pages.
 #[must_use = "nothing is read until `next` or `take` is awaited"]
 pub struct Rows<'a, K, V> {
     handle: &'a Handle,
-    /// What lies beyond `page`.
-    rest: Result<Span, String>,
-    page: VecDeque<(Bytes, Bytes)>,
-    order: Order,
+    model: KeyModel,
+    /// The rows that have not been returned.
+    rest: Result<Selection, String>,
+    scan: Option<Box<Scan>>,
+    check_key: CheckKey,
     settle: Settle<V>,
     entries: PhantomData<fn() -> (K, V)>,
 }
 
-enum Order {
-    /// No key has been read.
-    Unchecked,
-    Stored,
-    /// The rows have to be sorted first.
-    Wanted(Box<NumberRange>),
-    /// `page` has all of them.
-    Sorted,
-}
+impl<'a, K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Rows<'a, K, V> {
+    pub(super) fn in_range(handle: &'a Handle, order: Order, keys: &impl RangeBounds<K>) -> Self {
+        Self::new(handle, order, ordered::range(keys).map(Selection::of_range))
+    }
 
-impl<'a, K: DeserializeOwned, V: DeserializeOwned> Rows<'a, K, V> {
-    pub(super) fn new(handle: &'a Handle, span: Result<Span, String>) -> Self
-    where
-        V: Serialize,
-    {
+    pub(super) fn with_prefix<P: Serialize + ?Sized>(handle: &'a Handle, order: Order, first: &P) -> Self {
+        Self::new(handle, order, ordered::prefix(first).map(Selection::of_prefix))
+    }
+
+    fn new(handle: &'a Handle, order: Order, rest: Result<Selection, String>) -> Self {
         Self {
             handle,
-            rest: span,
-            page: VecDeque::new(),
-            order: Order::Unchecked,
+            model: KeyModel::of::<K>(order),
+            rest,
+            scan: None,
+            check_key: keys::check::<K>,
             settle: elements::settle,
             entries: PhantomData,
         }
     }
+}
 
-    pub(super) fn sorting(self, range: Option<NumberRange>) -> Self {
-        Self { order: range.map_or(Order::Unchecked, |range| Order::Wanted(Box::new(range))), ..self }
-    }
-
+impl<K: DeserializeOwned, V: DeserializeOwned> Rows<'_, K, V> {
     /// Reads the remaining rows from the other end.
     pub fn rev(mut self) -> Self {
-        if matches!(self.order, Order::Sorted) {
-            self.page.make_contiguous().reverse();
-            return self;
-        }
         if let Ok(rest) = &mut self.rest {
-            if let Some((first, _)) = self.page.front() {
-                // The rows of the page become part of the rest again.
-                rest.advance(Some(if rest.is_reverse {
-                    crate::format::rows::after(first)
-                } else {
-                    first.clone()
-                }));
-            }
             rest.is_reverse = !rest.is_reverse;
         }
-        self.page.clear();
-        self
+        Self { scan: None, ..self }
+    }
+
+    /// Compares keys and bounds as they are stored: a `Decimal` as text, and a variant by its name. Call it before the first row.
+    ///
+    /// Nothing is sorted in memory, so it reads any number of rows with any type of key.
+    pub fn in_stored_order(mut self) -> Self {
+        if let Ok(rest) = &mut self.rest {
+            rest.is_as_stored = true;
+        }
+        Self { scan: None, ..self }
     }
 
     /// The next key and its value, or `None` at the end.
@@ -86,48 +77,53 @@ impl<'a, K: DeserializeOwned, V: DeserializeOwned> Rows<'a, K, V> {
     pub async fn take(mut self, limit: usize) -> Vec<(K, V)> {
         let mut rows = Vec::new();
         while rows.len() < limit {
-            let Some(row) = self.read((limit - rows.len()).min(TAKEN_ROWS_MAX)).await else { break };
+            let Some(row) = self.read((limit - rows.len()).min(PAGE_ROWS_MAX)).await else { break };
             rows.push(row);
         }
         rows
     }
 
-    /// Sorts the rows of a range of numbers that are stored as text.
-    async fn sort(&mut self) {
-        let (Order::Wanted(range), Ok(rest)) = (&self.order, &mut self.rest) else { return };
-        let (mut scan, mut scanned) = (range.scan.clone(), Scanned::default());
-        while !scan.is_empty() && !scanned.is_full() {
-            let page = self.handle.page(scan.clone(), TAKEN_ROWS_MAX).await;
-            scan.advance(page.next);
-            scanned.add(page.rows);
-        }
-        match range.select(scanned, None, rest.is_reverse) {
-            Ok(Some(rows)) => {
-                rest.advance(None);
-                (self.page, self.order) = (rows, Order::Sorted);
+    async fn next_stored(&mut self, mut limit: usize) -> Result<Option<(Bytes, Bytes)>, String> {
+        let rest = self.rest.as_mut().map_err(|reason| reason.clone())?;
+        let scan = match &mut self.scan {
+            Some(scan) => scan,
+            None => {
+                if rest.has_bounds() {
+                    self.handle.check_keys(self.model.class, self.check_key).await;
+                }
+                self.scan.insert(Box::new(Scan::new(self.model, rest.clone())?))
             }
-            Ok(None) => self.order = Order::Unchecked,
-            Err(reason) => self.rest = Err(reason),
+        };
+        loop {
+            let (span, least) = match scan.step() {
+                Step::Read(span, least) => (span, least),
+                Step::End => return Ok(None),
+                Step::Row(row) => {
+                    rest.pass(row.0.clone());
+                    return Ok(Some(row));
+                }
+            };
+            let page = self.handle.page(span, limit.max(least).min(PAGE_ROWS_MAX)).await;
+            // Deleted rows count towards a page.
+            if page.rows.is_empty() && page.next.is_some() {
+                limit = (limit * 4).min(PAGE_ROWS_MAX);
+            }
+            scan.add(page)?;
+            if let Some(wrapper) = scan.missing_wrapper.take() {
+                self.handle.report_unsorted(self.model.name, wrapper);
+            }
         }
     }
 
-    async fn read(&mut self, mut limit: usize) -> Option<(K, V)> {
-        self.sort().await;
-        while self.page.is_empty() {
-            let rest = match &mut self.rest {
-                Ok(rest) if rest.is_empty() => return None,
-                Ok(rest) => rest,
-                Err(reason) => return self.handle.fail(Error::rolled_back(reason)).await,
-            };
-            let page = self.handle.page(rest.clone(), limit).await;
-            rest.advance(page.next);
-            // Deleted rows count towards a page.
-            (self.page, limit) = (page.rows.into(), (limit * 4).min(TAKEN_ROWS_MAX));
-        }
-        let (key, value) = self.page.pop_front()?;
-        if matches!(self.order, Order::Unchecked) {
-            self.handle.check_order::<K>(&key);
-            self.order = Order::Stored;
+    async fn read(&mut self, limit: usize) -> Option<(K, V)> {
+        let (key, value) = match self.next_stored(limit).await {
+            Ok(row) => row?,
+            Err(reason) => return self.handle.fail(Error::rolled_back(reason)).await,
+        };
+        if self.model.class > Class::Plain
+            && let Err(reason) = (self.check_key)(&key)
+        {
+            return self.handle.refuse_keys(reason).await;
         }
         let reason = match ordered::decode(&key)
             .and_then(|(typed, _)| Ok((typed, encoding::decode_noting(&value)?)))
@@ -149,4 +145,3 @@ impl<K, V> fmt::Debug for Rows<'_, K, V> {
 }
 
 const PAGE_ROWS: usize = 128;
-const TAKEN_ROWS_MAX: usize = 1_024;

@@ -9,8 +9,8 @@ use crate::format::encoding::sorting::{ByNumber, ByTime, Descending};
 
 /// A type whose stored form sorts as its values do, so that a range of an [index](super::Index) has the right rows.
 ///
-/// Implement it for a newtype of such a type. An enum sorts by the *names* of its variants, so implement it for one only if you
-/// look its values up with `prefix`.
+/// Implement it for a newtype of such a type, or for an enum, whose variants sort in the order of their declaration. An index never
+/// calls `Ord`, so do not implement it for a type with another order. Index the tuple that its `cmp` compares.
 #[diagnostic::on_unimplemented(
     message = "an index cannot order its keys by `{Self}`",
     label = "its stored form may not sort as its values do",

@@ -76,18 +76,26 @@ pub(crate) fn range<K: Serialize + ?Sized>(range: &impl RangeBounds<K>) -> Resul
     Ok(Span::new(from, until))
 }
 
-/// The key of one of the bounds.
-pub(crate) fn any_bound<K: Serialize>(range: &impl RangeBounds<K>) -> Option<Bytes> {
-    [range.start_bound(), range.end_bound()].into_iter().find_map(|bound| match bound {
-        Bound::Included(key) | Bound::Excluded(key) => encode(key).ok(),
-        Bound::Unbounded => None,
-    })
-}
-
 /// The keys that begin with these elements.
 pub(crate) fn prefix<P: Serialize + ?Sized>(prefix: &P) -> Result<Span, String> {
-    let bytes = elements(prefix)?;
-    Ok(Span::new(joined(&bytes, &[]), joined(&bytes, &[ABOVE])))
+    Ok(with_elements(&elements(prefix)?))
+}
+
+/// Like [`prefix`], for elements that are encoded.
+pub(super) fn with_elements(bytes: &[u8]) -> Span {
+    Span::new(joined(bytes, &[]), joined(bytes, &[ABOVE]))
+}
+
+/// The bytes of one element.
+pub(super) fn element(tree: &Tree) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    write(tree, &mut bytes);
+    bytes
+}
+
+/// The contents of a text or of bytes, in which a zero must not be taken for their end.
+pub(super) fn escaped(contents: &[u8]) -> impl Iterator<Item = u8> {
+    contents.iter().flat_map(|byte| [*byte].into_iter().chain((*byte == END).then_some(ABOVE)))
 }
 
 /// The rows that have `prefix` before the keys of a span.
@@ -124,7 +132,7 @@ fn has_struct(tree: &Tree) -> bool {
 }
 
 /// The type, seconds and nanoseconds of a `SystemTime` or `Duration`. JSON may have the fields in either order.
-fn time(entries: &[(Tree, Tree)]) -> Option<(u8, [&Tree; 2])> {
+pub(super) fn time(entries: &[(Tree, Tree)]) -> Option<(u8, [&Tree; 2])> {
     let entries: &[_; 2] = entries.try_into().ok()?;
     let field = |name: &str| {
         entries.iter().find_map(|entry| match entry {
@@ -146,11 +154,9 @@ fn time_fields(kind: u8) -> [&'static str; 2] {
 fn write(tree: &Tree, bytes: &mut Vec<u8>) {
     // The number of bytes that a magnitude needs.
     let width = |magnitude: u128| 16 - u8::try_from(magnitude.leading_zeros() / 8).expect("it is at most 16");
-    let escaped = |bytes: &mut Vec<u8>, kind, contents: &[u8]| {
+    let delimited = |bytes: &mut Vec<u8>, kind, contents: &[u8]| {
         bytes.push(kind);
-        for byte in contents {
-            bytes.extend([*byte].into_iter().chain((*byte == END).then_some(ABOVE)));
-        }
+        bytes.extend(escaped(contents));
         bytes.push(END);
     };
     match tree {
@@ -175,8 +181,8 @@ fn write(tree: &Tree, bytes: &mut Vec<u8>) {
         Tree::F64(bits) => {
             bytes.extend([F64].into_iter().chain(flipped(bits.to_be_bytes(), bits >> 63 == 1)));
         }
-        Tree::Bytes(contents) => escaped(bytes, BYTES, contents),
-        Tree::Text(text) => escaped(bytes, TEXT, text.as_bytes()),
+        Tree::Bytes(contents) => delimited(bytes, BYTES, contents),
+        Tree::Text(text) => delimited(bytes, TEXT, text.as_bytes()),
         Tree::List(items) => {
             bytes.push(LIST);
             items.iter().for_each(|item| write(item, bytes));
@@ -265,7 +271,7 @@ fn read_escaped(bytes: &mut &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-const END: u8 = 0;
+pub(super) const END: u8 = 0;
 /// An `ABOVE` follows it for each `Some` around it.
 const NULL: u8 = 1;
 const FALSE: u8 = 2;
@@ -276,7 +282,7 @@ const ZERO: u8 = 20;
 const F32: u8 = ZERO + 17;
 const F64: u8 = 38;
 const BYTES: u8 = 39;
-const TEXT: u8 = 40;
+pub(super) const TEXT: u8 = 40;
 const LIST: u8 = 41;
 const MAP: u8 = 42;
 const TIME: u8 = 43;

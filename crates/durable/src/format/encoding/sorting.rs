@@ -117,7 +117,7 @@ fn text_of(value: &impl Serialize) -> Option<String> {
     Some(decode::<Tree>(&encode_as(value, Form::Readable).ok()?).ok()?.name())
 }
 
-fn inverted(bytes: &[u8]) -> Bytes {
+pub(super) fn inverted(bytes: &[u8]) -> Bytes {
     bytes.iter().map(|byte| !byte).collect()
 }
 
@@ -125,7 +125,7 @@ fn inverted(bytes: &[u8]) -> Bytes {
 ///
 /// The text has the sign, the position of the decimal point and the digits. Below zero the last two are inverted, and a `~` puts
 /// -9.9 after -9.99.
-fn decimal(text: &str) -> Option<[String; 2]> {
+pub(super) fn decimal(text: &str) -> Option<[String; 2]> {
     let magnitude = text.strip_prefix('-').unwrap_or(text);
     let (mantissa, exponent) = magnitude.split_once(['e', 'E']).unwrap_or((magnitude, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -161,7 +161,7 @@ fn decimal(text: &str) -> Option<[String; 2]> {
 }
 
 /// UTC with all nine digits of a second. `None` without an offset.
-fn instant(text: &str) -> Option<String> {
+pub(super) fn instant(text: &str) -> Option<String> {
     // A type with the name of a zone could not be read back without it.
     let pieces = Pieces::parse(text).ok().filter(|pieces| pieces.time_zone_annotation().is_none())?;
     let offset = pieces.to_numeric_offset()?;
