@@ -174,7 +174,7 @@ fn of_data(problem: &Problem, shards: &[ShardStatus]) -> Option<Described> {
         ),
         Problem::UnsortedKeys { key_type, wrapper } => {
             let problem =
-                format!("has keys of the type `{key_type}`, which sort wrongly without `{wrapper}`");
+                format!("has keys of the type `{key_type}`, which are sorted in memory without `{wrapper}`");
             return Some(("unsorted-keys", Severity::Warning, problem, UNSORTED_KEYS));
         }
         Problem::StreamFull { stream } => {
