@@ -10,10 +10,11 @@ use crate::error::CastFailure;
 use crate::message::Wire;
 use crate::pid::Pid;
 use crate::process::Encoded;
-use crate::remote::body::{self, Held, Target};
+use crate::remote::body::{self, Held, Signed, Target};
 use crate::remote::monitors::ServerKey;
 use crate::remote::refusal;
 use crate::server::GenServer;
+use crate::signature::read::{self, Role};
 use crate::system::System;
 
 /// A cast that is encoded once, for any number of servers, of any types. Each must have a [route](crate::Routes::cast)
@@ -50,8 +51,8 @@ impl Broadcast {
     ///
     /// [`CastFailure::Encode`]
     pub fn new<M: Wire>(message: &M) -> Result<Self, CastFailure> {
-        let encoded = body::encode(None, Target::Named, &[], message);
-        encoded.map(Self).map_err(|_| CastFailure::Encode { tag: M::TAG, version: M::VERSION })
+        let encoded = body::encode_signed(None, &[], Target::Named, &[], message, None);
+        encoded.map(Self).map_err(|error| CastFailure::unencodable(M::TAG, M::VERSION, &error))
     }
 
     /// Wraps the result of [`into_bytes`](Self::into_bytes) on another node, without validating it.
@@ -72,12 +73,18 @@ impl Broadcast {
         body::split(&self.0).ok().map(|(header, _)| (header.tag, header.version))
     }
 
-    /// Decodes the message. `None` if it is not a well-formed `M`. Addresses in it belong to `system`.
+    /// Decodes the message. `None` if it is no `M`, or does not fit that type, which is logged. Addresses in it belong to
+    /// `system`.
     #[must_use]
     pub fn decode<M: Wire>(&self, system: &System) -> Option<M> {
         let (header, message) = body::split(&self.0).ok()?;
         let is_ours = (header.tag, header.version) == (M::TAG, M::VERSION);
-        is_ours.then(|| body::decode(system, message).ok())?
+        let signature = Signed::new(header.signatures, message).signature;
+        let read = is_ours.then(|| system.scope(|| read::value(message, signature, Role::Message)))?;
+        if let Err(unread) = &read {
+            tracing::warn!(tag = M::TAG, error = unread.text(), "a cast cannot be decoded");
+        }
+        read.ok()
     }
 
     /// Delivers the message to the local server with this [number](Pid::number) in the node's current incarnation.
@@ -90,7 +97,9 @@ impl Broadcast {
         let (header, message) = body::split(&self.0).map_err(|_| refusal::undecodable("", 0))?;
         let key = ServerKey::Number { incarnation: system.incarnation(), number };
         let server = system.find(&key).ok_or(Refusal::NoProc)?;
-        server.take_cast(Encoded::of(&header, Held::of(&self.0, message)))
+        let encoded = Encoded::of(&header, Held::after(&header, &self.0, message));
+        server.check_cast(&encoded)?;
+        server.take_cast(encoded)
     }
 }
 

@@ -8,6 +8,7 @@ use thiserror::Error;
 use crate::chain::Path;
 use crate::exit::Exit;
 use crate::server::InitError;
+use crate::signature::Mismatch;
 
 /// Why a call got no reply.
 ///
@@ -70,7 +71,8 @@ pub enum CallError {
         /// The message's version.
         version: u16,
     },
-    /// The server could not decode the request: its type has changed without a new version.
+    /// The server could not decode the request: it lacks an appended variant, its type rejects the value, or the types differ in
+    /// a way that no signature shows. The server logs the cause.
     #[error("the server could not decode `{tag}` version {version}: the two nodes have different schemas")]
     Decode {
         /// The message's tag.
@@ -130,9 +132,37 @@ pub enum CallError {
         /// The node.
         node: NodeId,
     },
+    /// The two builds have different types for the request or its reply, and the value might not arrive as it was sent.
+    #[error("the server rejects `{tag}` version {version}: {mismatch}")]
+    Mismatch {
+        /// The message's tag.
+        tag: String,
+        /// The message's version.
+        version: u16,
+        /// Both signatures.
+        mismatch: Box<Mismatch>,
+    },
+    /// The request or its reply has an untagged enum that would be read as another variant, so it was not sent.
+    #[error("the {} `{tag}` cannot be sent: {reason}", if *is_reply { "reply to" } else { "request" })]
+    Ambiguous {
+        /// The message's tag.
+        tag: String,
+        /// The type and the remedy.
+        reason: Box<str>,
+        /// If so, the request was executed.
+        is_reply: bool,
+    },
 }
 
 impl CallError {
+    pub(crate) fn unencodable(tag: &str, version: u16, error: &crate::cbor::Error) -> Self {
+        let tag = tag.to_owned();
+        match error.is_other_variant() {
+            true => Self::Ambiguous { tag, reason: error.to_string().into(), is_reply: false },
+            false => Self::Encode { tag, version },
+        }
+    }
+
     /// The name of the variant in metrics, such as `not_connected`.
     #[must_use]
     pub fn name(&self) -> &'static str {
@@ -144,9 +174,9 @@ impl CallError {
             Self::NotConnected { .. } => "not_connected",
             Self::Overloaded => "overloaded",
             Self::TooLarge { .. } => "too_large",
-            Self::Encode { .. } => "encode",
+            Self::Encode { .. } | Self::Ambiguous { is_reply: false, .. } => "encode",
             Self::Decode { .. } => "decode",
-            Self::Reply { .. } => "reply",
+            Self::Reply { .. } | Self::Ambiguous { is_reply: true, .. } => "reply",
             Self::Unsupported { .. } => "unsupported",
             Self::NoReply => "no_reply",
             Self::Exited { .. } => "exited",
@@ -155,6 +185,7 @@ impl CallError {
             Self::Cycle(_) => "cycle",
             Self::Refused { .. } => "refused",
             Self::NoStreams { .. } => "no_streams",
+            Self::Mismatch { .. } => "mismatch",
         }
     }
 
@@ -164,14 +195,16 @@ impl CallError {
         match self {
             Self::Timeout { stage } | Self::Exited { stage, .. } => stage.executed(),
             Self::LinkDown { .. } | Self::NoReply => Executed::Maybe,
-            Self::Reply { .. } => Executed::Yes,
+            Self::Reply { .. } | Self::Ambiguous { is_reply: true, .. } => Executed::Yes,
             Self::NoProc { .. }
             | Self::NodeDown { .. }
             | Self::NotConnected { .. }
             | Self::Overloaded
             | Self::TooLarge { .. }
             | Self::Encode { .. }
+            | Self::Ambiguous { is_reply: false, .. }
             | Self::Decode { .. }
+            | Self::Mismatch { .. }
             | Self::Unsupported { .. }
             | Self::Draining
             | Self::NotOwner { .. }
@@ -302,6 +335,23 @@ pub enum CastFailure {
     /// The server or this node is shutting down and rejects messages.
     #[error("the server is shutting down and rejects messages")]
     Draining,
+    /// The message has an untagged enum that would be read as another variant.
+    #[error("the message `{tag}` cannot be sent: {reason}")]
+    Ambiguous {
+        /// The message's tag.
+        tag: &'static str,
+        /// The type and the remedy.
+        reason: Box<str>,
+    },
+}
+
+impl CastFailure {
+    pub(crate) fn unencodable(tag: &'static str, version: u16, error: &crate::cbor::Error) -> Self {
+        match error.is_other_variant() {
+            true => Self::Ambiguous { tag, reason: error.to_string().into() },
+            false => Self::Encode { tag, version },
+        }
+    }
 }
 
 /// Why a server could not be started. The server is not running.

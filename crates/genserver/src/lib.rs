@@ -113,7 +113,8 @@
 //! | `Overloaded` | the mailbox or the link's queue is full | back off and retry |
 //! | `TooLarge` | over the limit of one message | send it by a [stream](Call::open) |
 //! | `Encode` | `Serialize` failed | fix the message |
-//! | `Decode` | the two nodes disagree about the message's shape | give the new shape a new version |
+//! | `Decode` | the server lacks an appended variant, or its type rejects the value | upgrade the server. Its log has the cause |
+//! | `Mismatch` | the two builds have different types for the message or its reply; shows both | give the new type a new version |
 //! | `Reply` | executed, but the reply was too large, or could not be encoded or decoded | do not retry. Split the reply, or version it |
 //! | `Unsupported` | no route for this tag and version | list it in `routes`, or send a supported version |
 //! | `NoReply` | the handler dropped its `ReplyTo` | fix the server; the call may have been executed |
@@ -274,7 +275,7 @@
 //! # Parts
 //!
 //! - a server: [`GenServer`], [`HandleCall`], [`HandleCast`], [`Cx`], [`ReplyTo`], [`Outcome`], [`Exit`]
-//! - its messages: [`Request`], [`Wire`], [`Routes`]
+//! - its messages: [`Request`], [`Wire`], [`Routes`], [`signature`]
 //! - addresses: [`LocalAddr`], [`Addr`], [`Recipient`], [`ReplyRecipient`], [`Pid`], [`Locate`]; futures: [`Call`], [`Cast`], [`Multicall`]
 //! - bytes of any length: [`ByteStream`], from [`Call::open`] and [`ReplyTo::open`]
 //! - servers that a higher layer places: [`Prepared`], [`Undecoded`], [`Spawn::on_end`], [`LocalAddr::reclaim`]
@@ -325,6 +326,7 @@ mod runloop;
 mod scope;
 mod seat;
 mod server;
+pub mod signature;
 mod slot;
 mod spawn;
 mod stepped;

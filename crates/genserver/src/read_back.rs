@@ -2,23 +2,26 @@
 
 use std::fmt;
 
-use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cbor::Error;
-use crate::remote::body;
-use crate::remote::value::Purpose;
+use crate::remote::value::{self, Purpose};
+use crate::signature::{self, OfType};
 use crate::system::System;
 
 /// Lets a server decode its own reply, to find out whether that needs field names. See [`Request::read_back`](crate::Request::read_back).
 pub struct ReadBack<R> {
-    pub(crate) encode: fn(&R, &System) -> Result<Bytes, Error>,
+    pub(crate) append: fn(&mut Vec<u8>, &R, &System) -> Result<u64, Error>,
+    pub(crate) signature: OfType,
 }
 
 impl<R: Serialize + DeserializeOwned + 'static> Default for ReadBack<R> {
     fn default() -> Self {
-        Self { encode: |reply, system| body::encode_value(reply, Purpose::Send, Some(system)) }
+        Self {
+            append: |body, reply, system| value::append(body, reply, Purpose::Send, Some(system)),
+            signature: signature::of_type::<R>,
+        }
     }
 }
 

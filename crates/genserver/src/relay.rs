@@ -1,7 +1,6 @@
 //! Messages for servers that a higher layer places and locates, such as keyed servers.
 
 use std::fmt;
-use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,18 +9,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::address::{Destination, Limit, LocalAddr, Server};
+use crate::address::{Destination, Limit, LocalAddr, Server, reader};
 use crate::cbor;
 use crate::chain::Chain;
 use crate::error::{CallError, Stage};
 use crate::mailbox::Rejected;
 use crate::message::{Request, Wire};
-use crate::process::{CAST, Encoded};
+use crate::process::{AnyProcess, CAST, Encoded};
 use crate::remote::body::{self, Held, Target};
 use crate::remote::refusal;
 use crate::remote::value::Purpose;
 use crate::scope;
 use crate::server::GenServer;
+use crate::signature::read::Unread;
+use crate::signature::{self, OfType};
 use crate::system::System;
 use crate::trace::{self, Trace};
 
@@ -34,7 +35,7 @@ impl System {
     pub fn encode<M: Wire>(&self, message: &M) -> Result<Bytes, CallError> {
         self.encode_stored(message).map_err(|error| {
             tracing::warn!(tag = M::TAG, error = error.to_string(), "a value cannot be encoded");
-            CallError::Encode { tag: M::TAG.to_owned(), version: M::VERSION }
+            CallError::unencodable(M::TAG, M::VERSION, &error)
         })
     }
 
@@ -92,8 +93,10 @@ pub struct Prepared<R> {
     deadline: Option<Instant>,
     tag: &'static str,
     version: u16,
-    reply: PhantomData<fn() -> R>,
+    read: Read<R>,
 }
+
+type Read<R> = fn(&System, &[u8]) -> Result<R, Unread>;
 
 impl<R> Prepared<R> {
     /// Encodes a request after `prefix`. Without a `timeout`, the system's default applies.
@@ -111,7 +114,7 @@ impl<R> Prepared<R> {
         M: Request<Reply = R> + Wire,
         R: Serialize + DeserializeOwned,
     {
-        Self::new(system, prefix, message, timeout)
+        Self::new(system, prefix, message, timeout, Some(reply_type::<M>()), reader::<M>())
     }
 
     fn new<M: Wire>(
@@ -119,15 +122,17 @@ impl<R> Prepared<R> {
         prefix: &[u8],
         message: &M,
         timeout: Option<Duration>,
+        reply: Option<OfType>,
+        read: Read<R>,
     ) -> Result<Self, CallError> {
         let inherited = scope::inherited();
         let limit = timeout.map_or(Limit::Default, Limit::After);
         let deadline = limit.deadline(system.config(), inherited.deadline);
         let waiting = inherited.waiting.as_deref().unwrap_or_default();
         let (tag, version) = (M::TAG, M::VERSION);
-        let body = body::encode_after(Some(system), prefix, Target::Named, waiting, message)
-            .map_err(|_| CallError::Encode { tag: tag.to_owned(), version })?;
-        Ok(Self { system: system.clone(), body, deadline, tag, version, reply: PhantomData })
+        let body = body::encode_signed(Some(system), prefix, Target::Named, waiting, message, reply)
+            .map_err(|error| CallError::unencodable(tag, version, &error))?;
+        Ok(Self { system: system.clone(), body, deadline, tag, version, read })
     }
 
     /// The time until its deadline.
@@ -159,9 +164,9 @@ impl<R> Prepared<R> {
         let call = trace::send(|| net.call(node, layer, self.body.clone(), remaining));
         let outcome = call.await;
         let reply = outcome.map_err(|error| self.error(node, layer, error))?;
-        body::decode_reply(&self.system, &reply).map_err(|error| {
+        (self.read)(&self.system, &reply).map_err(|error| {
             let (tag, version) = (self.tag, self.version);
-            tracing::warn!(tag, error = error.to_string(), "a reply cannot be decoded");
+            tracing::warn!(tag, error = error.text(), "a reply cannot be decoded");
             CallError::Reply { tag: tag.to_owned(), version }
         })
     }
@@ -178,6 +183,10 @@ impl<R> Prepared<R> {
     }
 }
 
+fn reply_type<M: Request<Reply: DeserializeOwned>>() -> OfType {
+    signature::of_type::<M::Reply>
+}
+
 impl Prepared<()> {
     /// Encodes a cast after `prefix`. The reply says that a server has accepted it.
     ///
@@ -190,7 +199,7 @@ impl Prepared<()> {
         message: &M,
         timeout: Option<Duration>,
     ) -> Result<Self, CallError> {
-        Self::new(system, prefix, message, timeout)
+        Self::new(system, prefix, message, timeout, None, signature::reply::decode)
     }
 }
 
@@ -242,7 +251,14 @@ impl Undecoded {
             return Ok(());
         };
         let process = server.process();
-        let encoded = Encoded::of(&header, Held::of(&body, message));
+        let encoded = Encoded::of(&header, Held::after(&header, &body, message));
+        if kind == Kind::Cast
+            && let Err(refusal) = process.check_cast(&encoded)
+        {
+            process.start_timer(CAST, true).end(Some("decode"));
+            responder.refuse(refusal);
+            return Ok(());
+        }
         let outcome = trace.within(|| match kind {
             Kind::Call => process.call(encoded, Chain::of(&body, header.chain), responder),
             Kind::Cast => match process.routes.cast_route(header.tag, header.version) {

@@ -1,28 +1,30 @@
 //! The messages that other nodes may send to a server.
 
+mod letters;
+
 use std::any::type_name;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use netcore::Responder;
 use serde::Serialize;
 
+pub(crate) use self::letters::ReplyForm;
+use self::letters::{call, call_letter, cast, cast_letter, casts};
 use crate::chain::Chain;
-use crate::envelope::{Content, Core, Handled, Letter, Open, Series, pack, seal};
-use crate::error::StartError;
-use crate::exit::Exit;
-use crate::json::{self, Codec, JsonRequest, Taken};
+use crate::envelope::Letter;
+use crate::error::{CallError, StartError};
+use crate::json::{Codec, JsonRequest, Taken};
 use crate::mailbox::Rejected;
-use crate::message::{Outcome, Request, Wire};
+use crate::message::{Request, Wire};
 use crate::process::Process;
-use crate::remote::body::{self, Held, Parcel};
-use crate::reply::{Remote, ReplyTo, ReplyWriter};
-use crate::scope;
+use crate::remote::body::{self, Held};
 use crate::server::{GenServer, HandleCall, HandleCast};
-use crate::trace::{self, SpanKind};
+use crate::signature::read::{self, Unread};
+use crate::signature::{self, Signature};
+use crate::system::System;
 
 /// The messages that a server accepts from other nodes, by tag and version. Filled in [`GenServer::routes`].
 ///
@@ -81,9 +83,12 @@ type CastRoute<S> = fn(&Process<S>, Held) -> Result<(), Rejected>;
 /// Takes the ends of the bodies, and says how many it took.
 type CastsRoute<S> = fn(&Process<S>, &[Bytes], usize) -> Result<usize, Rejected>;
 
-/// Makes the letter of a call for a [`Stepped`](crate::Stepped) server. The flag asks for the reply in JSON.
-type CallLetter<S> = fn(&Process<S>, Held, Option<Arc<Chain>>, Responder, bool) -> Letter<S>;
+/// Makes the letter of a call for a [`Stepped`](crate::Stepped) server.
+type CallLetter<S> = fn(&Process<S>, Held, Option<Arc<Chain>>, Responder, ReplyForm) -> Letter<S>;
 type CastLetter<S> = fn(Held) -> Letter<S>;
+/// Both take a message and its signature.
+type TypeCheck = fn(&[u8], &[u8]) -> Result<(), Unread>;
+type Adapter = fn(&System, &Bytes, &[u8]) -> Result<(Bytes, Signature), CallError>;
 
 /// For a call whose reply is encoded, and for one whose reply is to be JSON.
 struct CallRoutes<S: GenServer> {
@@ -99,6 +104,8 @@ struct CastRoutes<S: GenServer> {
     many: CastsRoute<S>,
     letter: CastLetter<S>,
     is_readable: fn(&[u8]) -> bool,
+    check_type: TypeCheck,
+    adapt: Adapter,
     /// Its operation in the statistics.
     name: &'static str,
     transcoder: crate::cbor::Transcoder,
@@ -167,8 +174,10 @@ impl<S: GenServer> Routes<S> {
         let routes = CastRoutes {
             one: cast::<S, Old, New>,
             many: casts::<S, Old, New>,
-            letter: |body| seal::<S, _>(EncodedCast::<Old, New> { body, message: PhantomData }),
+            letter: cast_letter::<S, Old, New>,
             is_readable: |body| body::decode_here::<Old>(body).is_ok(),
+            check_type: read::check::<Old>,
+            adapt: signature::adapt::<Old>,
             name: type_name::<Old>(),
             transcoder: crate::cbor::Transcoder::of::<Old>(),
         };
@@ -217,6 +226,14 @@ impl<S: GenServer> Routes<S> {
         Some(self.routes.get(&(tag, version))?.cast.as_ref()?.is_readable)
     }
 
+    pub(crate) fn cast_type_check(&self, tag: &str, version: u16) -> Option<TypeCheck> {
+        Some(self.routes.get(&(tag, version))?.cast.as_ref()?.check_type)
+    }
+
+    pub(crate) fn cast_adapter(&self, tag: &str, version: u16) -> Option<Adapter> {
+        Some(self.routes.get(&(tag, version))?.cast.as_ref()?.adapt)
+    }
+
     /// The route of a call whose reply is to be JSON, which a server that takes JSON writes itself.
     pub(crate) fn json_route(&self, tag: &str, version: u16) -> Option<CallRoute<S>> {
         let call = self.routes.get(&(tag, version))?.call.as_ref()?;
@@ -247,217 +264,6 @@ fn is_result(name: &str) -> bool {
     }
     let is_pointer = |part: &str| [path::<Box<()>>(), path::<Arc<()>>()].contains(&Some(part));
     name.split('<').find(|part| !is_pointer(part)) == path::<Result<(), ()>>()
-}
-
-/// Puts a call from another node into the mailbox, still encoded. `JSON`: the caller is to read the reply in that.
-fn call<const JSON: bool, S, Old, New>(
-    process: &Process<S>,
-    body: Held,
-    chain: Option<Arc<Chain>>,
-    responder: Responder,
-) -> Result<(), (Responder, Rejected)>
-where
-    S: HandleCall<New>,
-    Old: Request + Wire + Into<New>,
-    Old::Reply: From<New::Reply> + Serialize,
-    New: Request,
-{
-    let writer = if JSON { Replies::<Old, New>::JSON_WRITER } else { Replies::<Old, New>::WRITER };
-    let timer = process.start_call::<Old>(&body, true);
-    let remote = Remote { responder, writer, system: process.system.clone(), timer };
-    let held = body.bytes();
-    let content =
-        EncodedCall::<Old, New> { body, reply: ReplyTo::there(remote, chain), message: PhantomData };
-    process.mailbox.push(seal::<S, _>(content), held, false).map_err(|(mut letter, rejected)| {
-        let responder = letter.as_mut().open().reply.into_responder(&rejected);
-        (responder.expect("a call from another node has one"), rejected)
-    })
-}
-
-fn call_letter<S, Old, New>(
-    process: &Process<S>,
-    body: Held,
-    chain: Option<Arc<Chain>>,
-    responder: Responder,
-    is_json: bool,
-) -> Letter<S>
-where
-    S: HandleCall<New>,
-    Old: Request + Wire + Into<New>,
-    Old::Reply: From<New::Reply> + Serialize,
-    New: Request,
-{
-    let writer = if is_json { Replies::<Old, New>::JSON_WRITER } else { Replies::<Old, New>::WRITER };
-    let timer = process.start_call::<Old>(&body, false);
-    let remote = Remote { responder, writer, system: process.system.clone(), timer };
-    seal::<S, _>(EncodedCall::<Old, New> { body, reply: ReplyTo::there(remote, chain), message: PhantomData })
-}
-
-/// How the replies of a `New`'s handler reach those who sent an `Old`.
-struct Replies<Old, New>(PhantomData<(Old, New)>);
-
-impl<Old, New> Replies<Old, New>
-where
-    Old: Request + Wire,
-    Old::Reply: From<New::Reply> + Serialize,
-    New: Request,
-{
-    const WRITER: &'static ReplyWriter<New::Reply> = &ReplyWriter {
-        encode: |reply, system| match (Old::Reply::from(reply), Old::read_back()) {
-            (reply, Some(read_back)) => (read_back.encode)(&reply, system),
-            (reply, None) => body::encode_reply(&reply),
-        },
-        too_large: None,
-        tag: Old::TAG,
-        version: Old::VERSION,
-    };
-
-    const JSON_WRITER: &'static ReplyWriter<New::Reply> = &ReplyWriter {
-        encode: |reply, _| body::encode_reply(&json::written(&Old::Reply::from(reply))),
-        too_large: Some(json::too_large),
-        tag: Old::TAG,
-        version: Old::VERSION,
-    };
-}
-
-/// Puts a cast from another node into the mailbox, still encoded.
-fn cast<S, Old, New>(process: &Process<S>, body: Held) -> Result<(), Rejected>
-where
-    S: HandleCast<New>,
-    Old: Wire + Into<New>,
-    New: Send + 'static,
-{
-    let held = body.bytes();
-    let content = EncodedCast::<Old, New> { body, message: PhantomData };
-    process.mailbox.push(seal::<S, _>(content), held, false).map_err(|(_letter, rejected)| rejected)
-}
-
-/// Puts casts from another node that came together into the mailbox, still encoded, as far as there is room.
-fn casts<S, Old, New>(process: &Process<S>, bodies: &[Bytes], start: usize) -> Result<usize, Rejected>
-where
-    S: HandleCast<New>,
-    Old: Wire + Into<New>,
-    New: Send + 'static,
-{
-    let size = |body: &Bytes| i64::try_from(body.len() - start).unwrap_or(i64::MAX);
-    let room = process.mailbox.reserve(bodies.iter().map(size))?;
-    let taken = &bodies[..room.messages];
-    let parcel = Parcel::of(taken, start, usize::try_from(room.bytes).unwrap_or_default());
-    let series = EncodedCasts::<Old, New> { parcel, message: PhantomData };
-    process.mailbox.push_many(pack(series), room)?;
-    Ok(taken.len())
-}
-
-/// A call from another node: an `Old`, to be handled as a `New`.
-struct EncodedCall<Old, New: Request> {
-    body: Held,
-    reply: ReplyTo<New::Reply>,
-    message: PhantomData<fn() -> (Old, New)>,
-}
-
-impl<S, Old, New> Content<S> for EncodedCall<Old, New>
-where
-    S: HandleCall<New>,
-    Old: Wire + Into<New>,
-    New: Request,
-{
-    const SPAN_KIND: SpanKind = SpanKind::Server;
-
-    fn admit(&self) -> bool {
-        self.reply.begin()
-    }
-
-    async fn handle(self, mut core: Box<Core<S>>) -> Handled<S> {
-        let decoded = body::decode_here::<Old>(&self.body);
-        let outcome = match decoded {
-            Ok(message) => core.server.call(message.into(), self.reply, &mut core.cx).await,
-            Err(error) => {
-                tracing::warn!(
-                    server = core.cx.pid().to_string(),
-                    tag = Old::TAG,
-                    error = error.to_string(),
-                    "a call cannot be decoded"
-                );
-                self.reply.refuse_undecodable(Old::TAG, Old::VERSION);
-                Outcome::Continue
-            }
-        };
-        scope::begin(None, None);
-        (core, outcome)
-    }
-
-    fn refuse(self, exit: &Exit) {
-        self.reply.refuse(exit);
-    }
-
-    fn label() -> &'static str {
-        type_name::<Old>()
-    }
-}
-
-/// A cast from another node: an `Old`, to be handled as a `New`.
-struct EncodedCast<Old, New> {
-    body: Held,
-    message: PhantomData<fn() -> (Old, New)>,
-}
-
-impl<S, Old, New> Content<S> for EncodedCast<Old, New>
-where
-    S: HandleCast<New>,
-    Old: Wire + Into<New>,
-    New: Send + 'static,
-{
-    const SPAN_KIND: SpanKind = SpanKind::Consumer;
-
-    async fn handle(self, mut core: Box<Core<S>>) -> Handled<S> {
-        let decoded = body::decode_here::<Old>(&self.body);
-        let outcome = match decoded {
-            Ok(message) => core.server.cast(message.into(), &mut core.cx).await,
-            Err(error) => {
-                tracing::warn!(
-                    server = core.cx.pid().to_string(),
-                    tag = Old::TAG,
-                    error = error.to_string(),
-                    "a cast cannot be decoded"
-                );
-                trace::fail_current("decode", "the message cannot be decoded");
-                Outcome::Continue
-            }
-        };
-        (core, outcome)
-    }
-
-    fn label() -> &'static str {
-        type_name::<Old>()
-    }
-}
-
-/// Casts from another node that came together: `Old`s, to be handled as `New`s.
-struct EncodedCasts<Old, New> {
-    parcel: Parcel,
-    message: PhantomData<fn() -> (Old, New)>,
-}
-
-impl<S, Old, New> Series<S> for EncodedCasts<Old, New>
-where
-    S: HandleCast<New>,
-    Old: Wire + Into<New>,
-    New: Send + 'static,
-{
-    type Message = New;
-
-    fn next(&mut self, core: &Core<S>) -> Option<New> {
-        let decoded = body::decode_here::<Old>(self.parcel.next()?);
-        if let Err(error) = &decoded {
-            let (server, error) = (core.cx.pid().to_string(), error.to_string());
-            tracing::warn!(server, tag = Old::TAG, error, "a cast cannot be decoded");
-        }
-        decoded.map(Into::into).ok()
-    }
-
-    fn label() -> &'static str {
-        type_name::<Old>()
-    }
 }
 
 /// Tags travel with every message.

@@ -51,7 +51,7 @@ pub enum JoinError {
 pub struct Delivery {
     /// The number of members whose mailbox accepted the message.
     pub members: usize,
-    /// The number of members with a full mailbox, or without a route for the message.
+    /// The number of members with a full mailbox or without a route for the message, and of servers whose type it does not fit.
     pub missed: usize,
     /// The nodes that have members and did not answer, with the reason.
     pub failed: Vec<(NodeId, CallError)>,

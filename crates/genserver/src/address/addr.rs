@@ -88,7 +88,7 @@ impl<S: GenServer> Addr<S> {
             }
             Whereabouts::Here(process) => Call::here(process, message),
             Whereabouts::Missing => Call::failed(self.0.no_proc()),
-            Whereabouts::There => Call::there(Arc::clone(&self.0), message, Writer::new(), reader::<M>()),
+            Whereabouts::There => Call::there(Arc::clone(&self.0), message, Writer::of_call(), reader::<M>()),
         }
     }
 
@@ -108,7 +108,7 @@ impl<S: GenServer> Addr<S> {
                 let name = self.0.label().into_owned();
                 failed(CastFailure::NoProc { node: self.0.node.clone(), name }, message)
             }
-            Whereabouts::There => Cast::there(Arc::clone(&self.0), message, Writer::new()),
+            Whereabouts::There => Cast::there(Arc::clone(&self.0), message, Writer::of_cast()),
         }
     }
 

@@ -290,7 +290,7 @@ impl<M: Request> Remote<M> {
         }
         let &Writer { tag, version, .. } = self.writer;
         (self.reader)(&self.destination.system, &body).map_err(|error| {
-            tracing::warn!(tag, error = error.to_string(), "a reply cannot be decoded");
+            tracing::warn!(tag, error = error.text(), "a reply cannot be decoded");
             CallError::Reply { tag: tag.to_owned(), version }
         })
     }

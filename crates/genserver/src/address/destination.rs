@@ -15,7 +15,8 @@ use crate::message::{Request, Wire};
 use crate::pid::Pid;
 use crate::remote::body::{self, Target};
 use crate::remote::refusal;
-use crate::remote::value::DecodeError;
+use crate::signature;
+use crate::signature::read::Unread;
 use crate::system::System;
 use crate::trace;
 
@@ -47,13 +48,33 @@ pub(crate) struct Writer<M> {
 type Encode<M> = fn(Option<&System>, Target, &[Pid], &M) -> Result<Bytes, crate::cbor::Error>;
 
 /// How the reply to a message is read.
-pub(crate) type Reader<M> = fn(&System, &[u8]) -> Result<<M as Request>::Reply, DecodeError>;
+pub(crate) type Reader<M> = fn(&System, &[u8]) -> Result<<M as Request>::Reply, Unread>;
 
 impl<M: Wire> Writer<M> {
-    const OF_MESSAGE: &'static Self = &Self { tag: M::TAG, version: M::VERSION, encode: body::encode::<M> };
+    const OF_CAST: &'static Self = &Self {
+        tag: M::TAG,
+        version: M::VERSION,
+        encode: |system, target, waiting, message| {
+            body::encode_signed(system, &[], target, waiting, message, None)
+        },
+    };
 
-    pub(crate) fn new() -> &'static Self {
-        Self::OF_MESSAGE
+    pub(crate) fn of_cast() -> &'static Self {
+        Self::OF_CAST
+    }
+}
+
+impl<M: Wire + Request<Reply: DeserializeOwned>> Writer<M> {
+    const OF_CALL: &'static Self = &Self {
+        tag: M::TAG,
+        version: M::VERSION,
+        encode: |system, target, waiting, message| {
+            body::encode_signed(system, &[], target, waiting, message, Some(signature::of_type::<M::Reply>))
+        },
+    };
+
+    pub(crate) fn of_call() -> &'static Self {
+        Self::OF_CALL
     }
 }
 
@@ -61,7 +82,7 @@ pub(crate) fn reader<M: Request>() -> Reader<M>
 where
     M::Reply: DeserializeOwned + Serialize,
 {
-    body::decode_reply::<M::Reply>
+    signature::reply::decode::<M::Reply>
 }
 
 /// `name@node`, or `#number@node`.
@@ -91,11 +112,11 @@ impl Outgoing<'_> {
 }
 
 /// Why a message cannot be sent.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) enum Unsendable {
     NoProc,
     NotConnected,
-    Encode,
+    Encode(crate::cbor::Error),
 }
 
 impl Destination {
@@ -107,14 +128,14 @@ impl Destination {
     ) -> Result<Outgoing<'_>, Unsendable> {
         let (net, name, target) = self.way()?;
         let body = (writer.encode)(Some(&self.system), target, waiting.unwrap_or_default(), message)
-            .map_err(|_| Unsendable::Encode)?;
+            .map_err(Unsendable::Encode)?;
         Ok(Outgoing { net, name, body })
     }
 
     /// A body that was made for another node's server of the same name.
     pub(crate) fn reuse(&self, body: Result<&Bytes, &Unsendable>) -> Result<Outgoing<'_>, Unsendable> {
         let (net, name, _) = self.way()?;
-        body.map(|body| Outgoing { net, name, body: body.clone() }).map_err(|why| *why)
+        body.map(|body| Outgoing { net, name, body: body.clone() }).map_err(Unsendable::clone)
     }
 
     fn way(&self) -> Result<(&Arc<dyn Net>, &ServerName, Target), Unsendable> {
@@ -147,7 +168,7 @@ impl Destination {
         match why {
             Unsendable::NoProc => self.no_proc(),
             Unsendable::NotConnected => CallError::NotConnected { node: self.node.clone() },
-            Unsendable::Encode => CallError::Encode { tag: writer.tag.to_owned(), version: writer.version },
+            Unsendable::Encode(error) => CallError::unencodable(writer.tag, writer.version, &error),
         }
     }
 
@@ -175,7 +196,7 @@ impl Destination {
         match why {
             Unsendable::NoProc => CastFailure::NoProc { node, name: self.label().into_owned() },
             Unsendable::NotConnected => CastFailure::NotConnected { node },
-            Unsendable::Encode => CastFailure::Encode { tag: writer.tag, version: writer.version },
+            Unsendable::Encode(error) => CastFailure::unencodable(writer.tag, writer.version, &error),
         }
     }
 

@@ -70,7 +70,7 @@ impl System {
         S: HandleCast<M>,
         M: Wire + Clone,
     {
-        let writer = Writer::<M>::new();
+        let writer = Writer::<M>::of_cast();
         let mut encoded = None;
         let mut failed = Vec::new();
         for node in nodes {
@@ -130,7 +130,7 @@ where
     async fn run(self) -> Vec<(NodeId, Result<M::Reply, CallError>)> {
         let inherited = scope::inherited();
         let remaining = self.limit.remaining(self.system.config(), inherited.deadline);
-        let writer = Writer::<M>::new();
+        let writer = Writer::<M>::of_call();
         let mut encoded: Option<Result<Bytes, Unsendable>> = None;
         let mut branches = Vec::with_capacity(self.addrs.len());
         for addr in &self.addrs {
@@ -146,7 +146,7 @@ where
             let call = match destination.reuse(body.as_ref()) {
                 Ok(outgoing) => {
                     let call = outgoing.call(&destination.node, remaining);
-                    Call::sent(call, destination.clone(), Writer::new(), reader::<M>())
+                    Call::sent(call, destination.clone(), Writer::of_call(), reader::<M>())
                 }
                 Err(why) => Call::failed(destination.unsendable(why, writer)),
             };

@@ -18,5 +18,5 @@ pub use recipient::{Recipient, ReplyRecipient};
 
 pub(crate) use addr::{reading, system_in_scope};
 pub(crate) use call::Limit;
-pub(crate) use destination::{Destination, Server};
+pub(crate) use destination::{Destination, Server, reader};
 pub(crate) use target::Waiting;

@@ -156,7 +156,7 @@ impl<'de, M: Wire> Deserialize<'de> for Recipient<M> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let server = Addr::deserialize(deserializer)?;
         let destination = Arc::clone(server.destination());
-        let send = move |message| Cast::there(Arc::clone(&destination), message, Writer::new());
+        let send = move |message| Cast::there(Arc::clone(&destination), message, Writer::of_cast());
         Ok(Self { server, send: Arc::new(send) })
     }
 }
@@ -166,7 +166,7 @@ impl<'de, M: Request<Reply: Serialize + DeserializeOwned> + Wire> Deserialize<'d
         let server = Addr::deserialize(deserializer)?;
         let destination = Arc::clone(server.destination());
         let send =
-            move |message| Call::there(Arc::clone(&destination), message, Writer::new(), reader::<M>());
+            move |message| Call::there(Arc::clone(&destination), message, Writer::of_call(), reader::<M>());
         Ok(Self { server, send: Arc::new(send) })
     }
 }

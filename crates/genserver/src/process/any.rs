@@ -1,6 +1,7 @@
 //! A server of any type, as the registry and the network reach it.
 
 use std::any::{Any, type_name};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
@@ -38,6 +39,8 @@ pub(crate) trait AnyProcess: Send + Sync {
     fn watch(&self, number: u64, watcher: Watcher) -> Result<(), (Watcher, Exit)>;
     fn unwatch(&self, number: u64);
     fn tell(&self, info: Info);
+    /// Rejects a cast of an unfit type now, for a sender that gets an acknowledgement.
+    fn check_cast(&self, message: &Encoded<'_>) -> Result<(), Refusal>;
     fn take_cast(&self, message: Encoded<'_>) -> Result<(), Refusal>;
     /// Says how many it took, from the front, or why it took none.
     fn take_casts(&self, messages: Together<'_>) -> Result<usize, Refusal>;
@@ -68,7 +71,7 @@ pub(crate) struct Together<'a> {
     pub(crate) tag: &'a str,
     pub(crate) version: u16,
     pub(crate) bodies: &'a [Bytes],
-    /// Where the message begins in each body.
+    /// Where the message begins in each body, with its signatures.
     pub(crate) start: usize,
 }
 
@@ -139,6 +142,17 @@ impl<S: GenServer> AnyProcess for Process<S> {
     fn tell(&self, info: Info) {
         // A server that has ended wants to know nothing.
         let _ended = self.mailbox.push_system(seal::<S, _>(InfoOf { info, waiting: None }));
+    }
+
+    fn check_cast(&self, message: &Encoded<'_>) -> Result<(), Refusal> {
+        let &Encoded { tag, version, .. } = message;
+        let Some(check) = self.routes.cast_type_check(tag, version) else { return Ok(()) };
+        let signed = message.body.signed();
+        let check = || self.system.scope(|| check(signed.message, signed.signature));
+        // A panic happens again in the server, which it belongs to.
+        let Ok(Err(unread)) = catch_unwind(AssertUnwindSafe(check)) else { return Ok(()) };
+        tracing::warn!(server = self.label(), tag, error = unread.text(), "a cast cannot be decoded");
+        Err(refusal::unread(tag, version, &unread))
     }
 
     fn take_cast(&self, message: Encoded<'_>) -> Result<(), Refusal> {

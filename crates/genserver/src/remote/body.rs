@@ -15,6 +15,7 @@ use crate::pid::Pid;
 use crate::remote::plain;
 use crate::remote::value::{self, DecodeError, Purpose};
 use crate::routes::TAG_BYTES_MAX;
+use crate::signature::{self, OfType, Signatures};
 use crate::system::System;
 
 /// A message's type and target. The message follows.
@@ -25,6 +26,8 @@ pub(crate) struct Header<'a> {
     pub(crate) version: u16,
     /// The servers that wait for the answer, as they came.
     pub(crate) chain: &'a [u8],
+    /// The signatures after their length, which end where the message begins. Empty if there are none.
+    pub(crate) signatures: &'a [u8],
 }
 
 /// Which server of a node is meant.
@@ -45,45 +48,129 @@ pub(crate) enum HeaderError {
     Malformed,
 }
 
-/// The whole body: header and message.
+/// A message with its signatures. Those that it lacks are empty.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Signed<'a> {
+    pub(crate) message: &'a [u8],
+    pub(crate) signature: &'a [u8],
+    pub(crate) reply: &'a [u8],
+}
+
+impl<'a> Signed<'a> {
+    /// `signatures` are as in a [`Header`]. A later release may append to them.
+    #[inline]
+    pub(crate) fn new(mut signatures: &'a [u8], message: &'a [u8]) -> Self {
+        let mut both = plain::take_bytes(&mut signatures).unwrap_or_default();
+        let signature = plain::take_bytes(&mut both).unwrap_or_default();
+        Self { message, signature, reply: plain::take_bytes(&mut both).unwrap_or_default() }
+    }
+
+    /// Splits the end of a body, which begins with signatures if it `is_signed`.
+    #[inline]
+    fn split(bytes: &'a [u8], is_signed: bool) -> Option<Self> {
+        let mut message = bytes;
+        if is_signed {
+            plain::take_bytes(&mut message)?;
+        }
+        Some(Self::new(&bytes[..bytes.len() - message.len()], message))
+    }
+}
+
+/// The whole body of one of this crate's own messages, whose types never change.
 pub(crate) fn encode<M: Wire>(
     system: Option<&System>,
     target: Target,
     waiting: &[Pid],
     message: &M,
 ) -> Result<Bytes, Error> {
-    encode_after(system, &[], target, waiting, message)
+    written(|body| {
+        put_header(body, target, (M::TAG, M::VERSION), waiting, false);
+        value::append(body, message, Purpose::Send, system).map(drop)
+    })
 }
 
-/// The whole body, after a higher layer's prefix.
-pub(crate) fn encode_after<M: Wire>(
+/// The whole body with its signatures, after a higher layer's prefix. A call has the type of its `reply`.
+pub(crate) fn encode_signed<M: Wire>(
     system: Option<&System>,
     prefix: &[u8],
     target: Target,
     waiting: &[Pid],
     message: &M,
+    reply: Option<OfType>,
 ) -> Result<Bytes, Error> {
     written(|body| {
+        let is_signed = signature::is_signed(M::TAG);
         body.extend_from_slice(prefix);
-        body.push(LAYOUT);
-        match target {
-            Target::Named => body.push(NAMED),
-            Target::Number { incarnation, number } => {
-                body.push(NUMBER);
-                plain::put_number(body, incarnation.0);
-                plain::put_number(body, number);
-            }
+        put_header(body, target, (M::TAG, M::VERSION), waiting, is_signed);
+        let start = body.len();
+        let shape = value::append(body, message, Purpose::Send, system)?;
+        if is_signed {
+            let signature = signature::of_body(message, &body[start..], shape, signature::of_type::<M>)?;
+            let reply = reply.map(|of_type| of_type());
+            insert(body, start, |link| {
+                put_signatures(link, &signature, reply.as_deref().unwrap_or_default())
+            });
         }
-        plain::put_bytes(body, M::TAG.as_bytes());
-        plain::put_number(body, M::VERSION.into());
-        body.push(u8::try_from(waiting.len()).expect("a chain has at most 32 links"));
-        waiting.iter().for_each(|server| Link::write(server, body));
-        value::append(body, message, Purpose::Send, system)
+        Ok(())
     })
 }
 
+/// Writes a header up to its signatures.
+#[inline]
+fn put_header(
+    body: &mut Vec<u8>,
+    target: Target,
+    (tag, version): (&str, u16),
+    waiting: &[Pid],
+    is_signed: bool,
+) {
+    body.push(LAYOUT);
+    match target {
+        Target::Named => body.push(NAMED),
+        Target::Number { incarnation, number } => {
+            body.push(NUMBER);
+            plain::put_number(body, incarnation.0);
+            plain::put_number(body, number);
+        }
+    }
+    plain::put_bytes(body, tag.as_bytes());
+    plain::put_number(body, version.into());
+    // In a full chain, the oldest server gives way to the signatures.
+    let links = waiting.len() + usize::from(is_signed);
+    body.push(links.min(LINKS_MAX) as u8);
+    for server in &waiting[links.saturating_sub(LINKS_MAX)..] {
+        Link::write(server, body);
+    }
+    if is_signed {
+        body.extend_from_slice(SIGNATURES_LINK);
+    }
+}
+
+#[inline]
+fn put_signatures(body: &mut Vec<u8>, message: &[u8], reply: &[u8]) {
+    plain::put_number(body, (plain::size(message) + plain::size(reply)) as u64);
+    plain::put_bytes(body, message);
+    plain::put_bytes(body, reply);
+}
+
+/// Puts what `append` writes before the bytes from `at` on. A signature is known only after its value is written.
+#[inline]
+pub(crate) fn insert(body: &mut Vec<u8>, at: usize, append: impl FnOnce(&mut Vec<u8>)) {
+    let end = body.len();
+    if end >= COPY_BELOW {
+        // A large buffer is sent as it is, so it must not double.
+        body.reserve_exact(2 * COPY_BELOW);
+    }
+    append(body);
+    let total = body.len();
+    body.extend_from_within(end..);
+    body.copy_within(at..end, at + total - end);
+    body.copy_within(total.., at);
+    body.truncate(total);
+}
+
 /// Returns the output of `write`, in one exact allocation unless it is large.
-fn written(write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>) -> Result<Bytes, Error> {
+pub(crate) fn written(write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>) -> Result<Bytes, Error> {
     thread_local! {
         static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     }
@@ -126,40 +213,86 @@ fn take_header(mut rest: &[u8]) -> Option<(Header<'_>, &[u8])> {
         return None;
     }
     let begin = rest;
-    for _ in 0..links {
+    for left in (0..links).rev() {
+        if left == 0
+            && let Some(signed) = rest.strip_prefix(SIGNATURES_LINK)
+        {
+            let mut message = signed;
+            plain::take_bytes(&mut message)?;
+            let chain = &begin[..begin.len() - rest.len()];
+            let signatures = &signed[..signed.len() - message.len()];
+            return Some((Header { target, tag, version, chain, signatures }, message));
+        }
         Link::take(&mut rest)?;
     }
     let chain = &begin[..begin.len() - rest.len()];
-    Some((Header { target, tag, version, chain }, rest))
+    Some((Header { target, tag, version, chain, signatures: &[] }, rest))
 }
 
 /// A message that waits to be read. One that is not large is copied, so that it does not keep the whole record it
 /// came in; the smallest need no memory of their own.
 #[derive(Debug)]
-pub(crate) enum Held {
+pub(crate) struct Held {
+    bytes: Storage,
+    /// The bytes before the message are its signatures.
+    start: usize,
+}
+
+#[derive(Debug)]
+enum Storage {
     Inline { length: u8, bytes: [u8; INLINE_BYTES] },
     Apart(Bytes),
 }
 
 impl Held {
-    /// The message at the end of a body.
-    pub(crate) fn of(body: &Bytes, message: &[u8]) -> Self {
-        if message.len() >= COPY_BELOW {
-            return Self::Apart(body.slice_ref(message));
-        }
-        match u8::try_from(message.len()) {
-            Ok(length) if message.len() <= INLINE_BYTES => {
+    /// A part of a body.
+    pub(crate) fn of(body: &Bytes, part: &[u8]) -> Self {
+        let bytes = match u8::try_from(part.len()) {
+            Ok(length) if part.len() <= INLINE_BYTES => {
                 let mut bytes = [0; INLINE_BYTES];
-                bytes[..message.len()].copy_from_slice(message);
-                Self::Inline { length, bytes }
+                bytes[..part.len()].copy_from_slice(part);
+                Storage::Inline { length, bytes }
             }
-            _ => Self::Apart(Bytes::copy_from_slice(message)),
-        }
+            _ if part.len() >= COPY_BELOW => Storage::Apart(body.slice_ref(part)),
+            _ => Storage::Apart(Bytes::copy_from_slice(part)),
+        };
+        Self { bytes, start: 0 }
+    }
+
+    /// The message at the end of a body, with the signatures of its header.
+    pub(crate) fn after(header: &Header<'_>, body: &Bytes, message: &[u8]) -> Self {
+        let start = header.signatures.len();
+        Self { start, ..Self::of(body, &body[body.len() - message.len() - start..]) }
+    }
+
+    /// A message whose signatures came apart from it.
+    pub(crate) fn with(signatures: &Signatures, message: &[u8]) -> Self {
+        let joined = written(|body| {
+            put_signatures(body, signatures.message.as_bytes(), signatures.reply.as_bytes());
+            body.extend_from_slice(message);
+            Ok(())
+        });
+        let bytes = joined.expect("it only copies bytes");
+        Self { start: bytes.len() - message.len(), bytes: Storage::Apart(bytes) }
+    }
+
+    #[inline]
+    pub(crate) fn signed(&self) -> Signed<'_> {
+        let (signatures, message) = self.whole().split_at(self.start);
+        Signed::new(signatures, message)
     }
 
     /// The bytes that it counts against a mailbox.
     pub(crate) fn bytes(&self) -> i64 {
-        i64::try_from(self.len()).unwrap_or(i64::MAX)
+        i64::try_from(self.whole().len()).unwrap_or(i64::MAX)
+    }
+
+    #[inline]
+    fn whole(&self) -> &[u8] {
+        match &self.bytes {
+            Storage::Inline { length, bytes } => &bytes[..usize::from(*length)],
+            Storage::Apart(bytes) => bytes,
+        }
     }
 }
 
@@ -167,10 +300,7 @@ impl Deref for Held {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        match self {
-            Self::Inline { length, bytes } => &bytes[..usize::from(*length)],
-            Self::Apart(bytes) => bytes,
-        }
+        &self.whole()[self.start..]
     }
 }
 
@@ -180,6 +310,7 @@ pub(crate) struct Parcel {
     /// Each after its length.
     bytes: Vec<u8>,
     next: usize,
+    is_signed: bool,
 }
 
 impl Parcel {
@@ -191,15 +322,19 @@ impl Parcel {
             parcel.extend_from_slice(&length.to_le_bytes());
             parcel.extend_from_slice(message);
         }
-        Self { bytes: parcel, next: 0 }
+        let is_signed = bodies
+            .first()
+            .and_then(|body| split(body).ok())
+            .is_some_and(|(header, _)| !header.signatures.is_empty());
+        Self { bytes: parcel, next: 0, is_signed }
     }
 
     /// The next message.
-    pub(crate) fn next(&mut self) -> Option<&[u8]> {
+    pub(crate) fn next(&mut self) -> Option<Signed<'_>> {
         let (length, rest) = self.bytes[self.next..].split_first_chunk()?;
         let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
         self.next += size_of::<u32>() + length;
-        rest.get(..length)
+        Signed::split(rest.get(..length)?, self.is_signed)
     }
 }
 
@@ -216,12 +351,12 @@ pub(crate) fn encode_value<T: Serialize + DeserializeOwned + 'static>(
     purpose: Purpose,
     system: Option<&System>,
 ) -> Result<Bytes, Error> {
-    written(|body| value::append(body, value, purpose, system))
+    written(|body| value::append(body, value, purpose, system).map(drop))
 }
 
 /// For a reply that need not or cannot be read back.
 pub(crate) fn encode_reply<R: Serialize>(reply: &R) -> Result<Bytes, Error> {
-    written(|body| value::append_unread(body, reply))
+    written(|body| value::append_unread(body, reply).map(drop))
 }
 
 /// Reads a whole message. Addresses in it belong to `system`.
@@ -246,6 +381,8 @@ const PARCEL_MESSAGES_MAX: usize = 128;
 const LAYOUT: u8 = 1;
 const NAMED: u8 = 0;
 const NUMBER: u8 = 1;
+/// A link with an empty node, two zeros and a name.
+const SIGNATURES_LINK: &[u8] = &[0, 0, 0, 1];
 /// Most messages of a few fields. With its length, and the variant beside it, ten words.
 const INLINE_BYTES: usize = 78;
 /// As netkernel's `Config` counts what is retained.
@@ -278,8 +415,30 @@ mod tests {
         let chained = encode(None, number, &[pid(9)], &Add(5)).unwrap();
         assert_eq!(&chained[..], b"\x01\x01\xac\x02\x07\x03add\x02\x01\x01a\x01\x09\x00\x05");
         let (header, message) = split(&chained).unwrap();
-        assert_eq!(header, Header { target: number, tag: "add", version: 2, chain: b"\x01a\x01\x09\x00" });
+        assert_eq!(
+            header,
+            Header { target: number, tag: "add", version: 2, chain: b"\x01a\x01\x09\x00", signatures: &[] }
+        );
         assert_eq!(message, b"\x05");
+    }
+
+    #[test]
+    fn signatures_are_a_link_that_earlier_releases_skip() {
+        let signed = |waiting: &[Pid]| {
+            encode_signed(None, &[], Target::Named, waiting, &Add(5), Some(signature::of_type::<i64>))
+                .unwrap()
+        };
+        let body = signed(&[pid(9)]);
+        let links = b"\x01a\x01\x09\x00\x00\x00\x00\x01\x04\x01\x07\x01\x0d";
+        assert_eq!(body, [&b"\x01\x00\x03add\x02\x02"[..], links, b"\x05"].concat());
+        assert_eq!(crate::chain::Chain::of(&body, links).unwrap().waiting(), [pid(9)]);
+
+        let full = Vec::from_iter((0..LINKS_MAX as u64).map(pid));
+        let body = signed(&full);
+        let (header, message) = split(&body).unwrap();
+        assert_eq!(crate::chain::Chain::of(&body, header.chain).unwrap().waiting(), &full[1..]);
+        let held = Held::after(&header, &body, message);
+        assert_eq!([&held[..], held.signed().signature, held.signed().reply], [[5], [7], [13]]);
     }
 
     #[test]
@@ -289,7 +448,8 @@ mod tests {
         let start = bodies[0].len() - split(&bodies[0]).unwrap().1.len();
         assert_eq!(alike(&bodies, start), 5);
         let mut parcel = Parcel::of(&bodies, start, 5);
-        let messages: Vec<_> = std::iter::from_fn(|| parcel.next().map(<[u8]>::to_vec)).collect();
+        let messages: Vec<_> =
+            std::iter::from_fn(|| parcel.next().map(|next| next.message.to_vec())).collect();
         assert_eq!(messages, [[0], [1], [2], [3], [4]]);
         let large = Bytes::from([&bodies[0][..], &[0; COPY_BELOW]].concat());
         let other = encode(None, Target::Named, &[pid(9)], &Add(5)).unwrap();

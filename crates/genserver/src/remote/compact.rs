@@ -12,7 +12,7 @@ use crate::cbor::{self, Error};
 /// What writing a value has found.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Written {
-    /// A hash of its variants, options and kinds of element, without its data. It is never stored or sent.
+    /// A hash of its names, variants, options and kinds of element, without its data. It is never stored or sent.
     pub(super) shape: u64,
     /// A field was skipped, or a length was unknown. So the bytes are of no use.
     pub(super) needs_names: bool,
@@ -39,6 +39,22 @@ pub(super) fn append<T: Serialize + ?Sized>(
 pub(crate) fn mix(one: u64, other: u64) -> u64 {
     let product = u128::from(one ^ 0x9E37_79B9_7F4A_7C15) * u128::from(other ^ 0xD6E8_FEB8_6659_FD93);
     product as u64 ^ (product >> 64) as u64
+}
+
+/// It is never stored or sent. The compiler folds it for a constant.
+#[inline]
+pub(crate) fn hash(bytes: &[u8]) -> u64 {
+    let (words, rest) = bytes.as_chunks::<8>();
+    let last = match bytes.last_chunk() {
+        Some(word) => u64::from_le_bytes(*word),
+        None => rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+    };
+    words.iter().fold(mix(bytes.len() as u64, last), |hash, word| mix(hash, u64::from_le_bytes(*word)))
+}
+
+/// The shape of a scalar, from the name of the method that writes it.
+const fn scalar(method: &str) -> u64 {
+    u64::from_le_bytes(*method.as_bytes().last_chunk().expect("it begins with `serialize_`"))
 }
 
 struct Writer<'a> {
@@ -69,8 +85,8 @@ impl<'a> Writer<'a> {
     }
 
     #[inline]
-    fn variant(&mut self, index: u32) -> Shape {
-        self.serialize_u32(index).map(|_| mix(VARIANT, index.into()))
+    fn variant(&mut self, index: u32, name: Name) -> Shape {
+        self.serialize_u32(index).map(|_| mix(VARIANT ^ hash(name.as_bytes()), index.into()))
     }
 
     #[inline]
@@ -100,7 +116,7 @@ macro_rules! scalars {
     ($($method:ident($type:ty))*) => {
         $(#[inline]
         fn $method(self, value: $type) -> Shape {
-            self.postcard().$method(value).map(|()| SCALAR).map_err(ser::Error::custom)
+            self.postcard().$method(value).map(|()| const { scalar(stringify!($method)) }).map_err(ser::Error::custom)
         })*
     };
 }
@@ -124,26 +140,26 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
     }
 
     fn collect_str<T: std::fmt::Display + ?Sized>(self, value: &T) -> Shape {
-        self.postcard().collect_str(value).map(|()| SCALAR).map_err(ser::Error::custom)
+        self.postcard().collect_str(value).map(|()| scalar("serialize_str")).map_err(ser::Error::custom)
     }
 
     #[inline]
     fn serialize_unit(self) -> Shape {
-        Ok(SCALAR)
+        Ok(UNIT)
     }
 
     #[inline]
     fn serialize_none(self) -> Shape {
-        self.variant(0)
+        self.variant(0, "")
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Shape {
-        Ok(mix(self.variant(1)?, self.inner(value)?))
+        Ok(mix(self.variant(1, "")?, self.inner(value)?))
     }
 
     #[inline]
-    fn serialize_unit_variant(self, _: Name, index: u32, _: Name) -> Shape {
-        self.variant(index)
+    fn serialize_unit_variant(self, _: Name, index: u32, variant: Name) -> Shape {
+        self.variant(index, variant)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Shape {
@@ -158,7 +174,7 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
         value: &T,
     ) -> Shape {
         self.found.may_lose_data |= (name, variant) == ("SocketAddr", "V6");
-        Ok(mix(self.variant(index)?, self.inner(value)?))
+        Ok(mix(self.variant(index, variant)?, self.inner(value)?))
     }
 
     #[inline]
@@ -199,10 +215,10 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
         self,
         _: Name,
         index: u32,
-        _: Name,
+        variant: Name,
         _: usize,
     ) -> Result<Fields<'w, 'a>, Error> {
-        Ok(Fields { shape: self.variant(index)?, writer: self })
+        Ok(Fields { shape: self.variant(index, variant)?, writer: self })
     }
 
     #[inline]
@@ -210,10 +226,10 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
         self,
         _: Name,
         index: u32,
-        _: Name,
+        variant: Name,
         _: usize,
     ) -> Result<Fields<'w, 'a>, Error> {
-        Ok(Fields { shape: self.variant(index)?, writer: self })
+        Ok(Fields { shape: self.variant(index, variant)?, writer: self })
     }
 
     #[inline]
@@ -287,18 +303,20 @@ struct Fields<'w, 'a> {
 }
 
 macro_rules! fields {
-    ($($compound:ident: $method:ident($($name:ty)?);)*) => {
+    ($($compound:ident: $method:ident($($name:ident)?);)*) => {
         $(impl ser::$compound for Fields<'_, '_> {
             type Ok = u64;
             type Error = Error;
 
             #[inline]
-            fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result<(), Error> {
+            fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result<(), Error> {
+                $(self.shape ^= hash($name.as_bytes());)?
                 self.shape = mix(self.shape, self.writer.inner(value)?);
                 Ok(())
             }
 
-            $(fn skip_field(&mut self, _: $name) -> Result<(), Error> {
+            $(fn skip_field(&mut self, $name: Name) -> Result<(), Error> {
+                self.shape ^= hash($name.as_bytes());
                 self.writer.found.needs_names = true;
                 Ok(())
             })?
@@ -315,8 +333,8 @@ fields! {
     SerializeTuple: serialize_element();
     SerializeTupleStruct: serialize_field();
     SerializeTupleVariant: serialize_field();
-    SerializeStruct: serialize_field(Name);
-    SerializeStructVariant: serialize_field(Name);
+    SerializeStruct: serialize_field(name);
+    SerializeStructVariant: serialize_field(name);
 }
 
 /// Appends whole slices, where postcard's own flavour of a growing buffer goes byte by byte.
@@ -343,7 +361,7 @@ impl Flavor for Appending<'_> {
 }
 
 /// The seeds of shapes.
-const SCALAR: u64 = 1;
+const UNIT: u64 = 1;
 const VARIANT: u64 = 2;
 const FIELDS: u64 = 3;
 const ALIKE: u64 = 4;

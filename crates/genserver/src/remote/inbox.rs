@@ -41,7 +41,7 @@ impl Inbox {
     /// they cannot be batched.
     fn some(&self, server: &ServerName, bodies: &[Bytes]) -> Option<Result<usize, Refusal>> {
         let (header, message) = body::split(&bodies[0]).ok()?;
-        let start = bodies[0].len() - message.len();
+        let start = bodies[0].len() - message.len() - header.signatures.len();
         let count = body::alike(bodies, start);
         if count < 2 {
             return None;
@@ -64,7 +64,9 @@ impl Dispatch for Inbox {
         let (header, message) = body::split(&body).map_err(|error| malformed(from, error))?;
         match Self::recipient(&system, server, &header)? {
             Recipient::System => system.monitors().take_cast(&system, &from.node.id, &header, message),
-            Recipient::Server(server) => server.take_cast(Encoded::of(&header, Held::of(&body, message))),
+            Recipient::Server(server) => {
+                server.take_cast(Encoded::of(&header, Held::after(&header, &body, message)))
+            }
         }
     }
 
@@ -107,7 +109,11 @@ impl Dispatch for Inbox {
             }
             Ok(Recipient::Server(server)) => {
                 let chain = Chain::of(&body, header.chain);
-                server.take_call(Encoded::of(&header, Held::of(&body, message)), chain, responder);
+                server.take_call(
+                    Encoded::of(&header, Held::after(&header, &body, message)),
+                    chain,
+                    responder,
+                );
             }
             Err(refusal) => responder.refuse(refusal),
         }

@@ -12,7 +12,10 @@
 //! message    a value, to the end
 //! ```
 //!
-//! A reply is its [`value`] alone.
+//! The last link of the chain may be no pid: its node is empty, and its numbers are 0. Its name then holds the
+//! [signatures](crate::signature) of the message and of the expected reply, each after its length. Earlier releases skip that link.
+//!
+//! A reply is its [`value`], alone or [after its signature](crate::signature::reply).
 
 pub(crate) mod body;
 pub(crate) mod compact;

@@ -1,6 +1,7 @@
 //! Postcard's numbers and bytes for message headers, written by hand because serde takes ten times as long.
 
 /// Appends a number, seven bits a byte, the lowest first.
+#[inline]
 pub(crate) fn put_number(body: &mut Vec<u8>, mut number: u64) {
     while number > 0x7f {
         body.push(number.to_le_bytes()[0] | 0x80);
@@ -10,17 +11,26 @@ pub(crate) fn put_number(body: &mut Vec<u8>, mut number: u64) {
 }
 
 /// Appends some bytes after their length.
+#[inline]
 pub(crate) fn put_bytes(body: &mut Vec<u8>, bytes: &[u8]) {
     put_number(body, bytes.len() as u64);
     body.extend_from_slice(bytes);
 }
 
+/// How many bytes [`put_bytes`] appends.
+#[inline]
+pub(crate) fn size(bytes: &[u8]) -> usize {
+    (bytes.len() | 1).ilog2() as usize / 7 + 1 + bytes.len()
+}
+
+#[inline]
 pub(crate) fn take_byte(bytes: &mut &[u8]) -> Option<u8> {
     let (&first, rest) = bytes.split_first()?;
     *bytes = rest;
     Some(first)
 }
 
+#[inline]
 pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..u64::BITS).step_by(7) {
@@ -37,6 +47,7 @@ pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
+#[inline]
 pub(crate) fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(take_number(bytes)?).ok()?;
     let (taken, rest) = bytes.split_at_checked(length)?;

@@ -10,6 +10,7 @@ use crate::error::{CallError, Stage};
 use crate::exit::Exit;
 use crate::mailbox::Rejected;
 use crate::pid::Pid;
+use crate::signature::read::{Cause, Unread};
 
 /// The server has no route for the message.
 pub(crate) fn unsupported(tag: &str, version: u16) -> Refusal {
@@ -21,9 +22,23 @@ pub(crate) fn undecodable(tag: &str, version: u16) -> Refusal {
     layer(UNDECODABLE, Executed::No, &(tag, version))
 }
 
+/// The message was not read. Only a caller that has sent signatures can get the new code.
+pub(crate) fn unread(tag: &str, version: u16, unread: &Unread) -> Refusal {
+    match unread.cause {
+        // Programs recognise a server that is not upgraded yet by this error.
+        Cause::Value | Cause::AppendedVariant => undecodable(tag, version),
+        Cause::Type => layer(MISMATCH, Executed::No, &(tag, version, &unread.mismatch)),
+    }
+}
+
 /// The message was executed, but its reply cannot be encoded.
 pub(crate) fn reply_lost(tag: &str, version: u16) -> Refusal {
     layer(REPLY_LOST, Executed::Yes, &(tag, version))
+}
+
+/// Like [`reply_lost`], with a reason that earlier releases ignore.
+pub(crate) fn reply_ambiguous(tag: &str, version: u16, reason: &str) -> Refusal {
+    layer(REPLY_LOST, Executed::Yes, &(tag, version, reason))
 }
 
 /// The server has ended.
@@ -85,9 +100,16 @@ fn own(code: u8, executed: Executed, detail: &Bytes, node: &NodeId) -> Option<Ca
             let (tag, version) = read(detail)?;
             CallError::Decode { tag, version }
         }
+        MISMATCH => {
+            let (tag, version, mismatch) = read(detail)?;
+            CallError::Mismatch { tag, version, mismatch }
+        }
         REPLY_LOST => {
-            let (tag, version) = read(detail)?;
-            CallError::Reply { tag, version }
+            let ((tag, version), rest) = postcard::take_from_bytes(detail).ok()?;
+            match postcard::from_bytes(rest) {
+                Ok(reason) => CallError::Ambiguous { tag, reason, is_reply: true },
+                Err(_) => CallError::Reply { tag, version },
+            }
         }
         EXITED => {
             let stage = if executed == Executed::No { Stage::Queued } else { Stage::Handling };
@@ -111,6 +133,7 @@ const EXITED: u8 = 4;
 const CYCLE: u8 = 5;
 const NODE_DOWN: u8 = 6;
 const NOT_OWNER: u8 = 7;
+const MISMATCH: u8 = 8;
 
 #[cfg(test)]
 mod tests {
@@ -125,6 +148,10 @@ mod tests {
         for (refusal, wanted) in [
             (unsupported("get", 2), CallError::Unsupported { tag: tag(), version: 2 }),
             (undecodable("get", 2), CallError::Decode { tag: tag(), version: 2 }),
+            (
+                reply_ambiguous("get", 2, "why"),
+                CallError::Ambiguous { tag: tag(), reason: "why".into(), is_reply: true },
+            ),
             (reply_lost("get", 2), CallError::Reply { tag: tag(), version: 2 }),
             (exited(&exit, Stage::Queued), CallError::Exited { exit: exit.clone(), stage: Stage::Queued }),
             (

@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::compact::{self, Written, mix};
-use crate::cbor::{self, Error, Form, Ignored};
+use crate::cbor::{self, Error, Form, Ignored, Symmetry};
 use crate::system::System;
 
 /// Why a message cannot be read.
@@ -30,6 +30,9 @@ pub(crate) enum DecodeError {
     Named(#[from] Error),
     #[error("it has the field `{0}`, which this build does not know")]
     Unknown(String),
+    /// Only its sender can find that.
+    #[error(transparent)]
+    Changed(Error),
 }
 
 /// Why a value is encoded.
@@ -43,14 +46,14 @@ pub(crate) enum Purpose {
     Store,
 }
 
-/// Appends a value. Addresses in it are read back in the scope of `system`, or else in the current one.
+/// Appends a value, and returns its shape. Addresses in it are read back in the scope of `system`, or else in the current one.
 #[inline]
 pub(crate) fn append<T: Serialize + DeserializeOwned + 'static>(
     bytes: &mut Vec<u8>,
     value: &T,
     purpose: Purpose,
     system: Option<&System>,
-) -> Result<(), Error> {
+) -> Result<u64, Error> {
     let start = bytes.len();
     let mut written = compact::append(bytes, value, purpose != Purpose::Send)?;
     written.needs_names |= bytes[start..].starts_with(MARK);
@@ -58,19 +61,21 @@ pub(crate) fn append<T: Serialize + DeserializeOwned + 'static>(
     let is_cached = purpose == Purpose::Send && !written.may_lose_data && !host::has_simulated_clock();
     let proof = is_cached.then(|| Proof::of(TypeId::of::<T>(), written.shape));
     if !written.needs_names && proof.is_some_and(Proof::is_known) {
-        return Ok(());
+        return Ok(written.shape);
     }
-    settle(bytes, start, &Typed(value), written, (purpose, proof), system)
+    settle(bytes, start, &Typed(value), written, (purpose, proof), system)?;
+    Ok(written.shape)
 }
 
 /// Appends a value of a type that may not be `Deserialize`. It gets names only if postcard cannot write it.
-pub(crate) fn append_unread<T: Serialize>(bytes: &mut Vec<u8>, value: &T) -> Result<(), Error> {
+pub(crate) fn append_unread<T: Serialize>(bytes: &mut Vec<u8>, value: &T) -> Result<u64, Error> {
     let start = bytes.len();
-    if compact::append(bytes, value, false)?.needs_names || bytes[start..].starts_with(MARK) {
+    let written = compact::append(bytes, value, false)?;
+    if written.needs_names || bytes[start..].starts_with(MARK) {
         bytes.truncate(start);
         bytes.extend(named(value)?);
     }
-    Ok(())
+    Ok(written.shape)
 }
 
 /// Reads a whole reply.
@@ -86,6 +91,7 @@ pub(crate) fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Res
         return from_compact(bytes);
     }
     let (value, ignored) = from_named::<T>(bytes)?;
+    ignored.check_numbers(&value)?;
     if ignored.with_value.is_some() {
         // The tag of a struct is written, and not read.
         let (_, own) = from_named::<T>(&named(&value)?)?;
@@ -102,6 +108,13 @@ pub fn in_body(body: &[u8]) -> Option<&[u8]> {
     body.starts_with(MARK).then(|| &body[CBOR_START..])
 }
 
+/// The reverse of [`in_body`], for CBOR in the readable form.
+#[doc(hidden)]
+#[must_use]
+pub fn as_body(cbor: &[u8]) -> Vec<u8> {
+    [MARK, cbor::unmarked(cbor)].concat()
+}
+
 fn from_compact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (value, rest) = postcard::take_from_bytes(bytes)?;
     if rest.is_empty() { Ok(value) } else { Err(DecodeError::Surplus(rest.len())) }
@@ -116,7 +129,7 @@ fn from_named<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Ignored), DecodeE
 }
 
 fn named<T: Serialize>(value: &T) -> Result<Vec<u8>, Error> {
-    Ok([MARK, cbor::unmarked(&cbor::encode_sorted(value, Form::Readable)?)].concat())
+    Ok(as_body(&cbor::encode_sorted(value, Form::Readable)?))
 }
 
 /// Keeps the choice between the forms from being compiled for each type.
@@ -128,6 +141,8 @@ trait Value {
 
     /// Otherwise postcard may read the next field in place of one, which does not show while their values are equal.
     fn reads_all_fields(&self) -> bool;
+
+    fn symmetry(&self) -> Symmetry;
 }
 
 /// Equal for equal values, in whichever order their maps are.
@@ -148,13 +163,28 @@ impl PartialEq for Likeness<'_> {
 
 struct Typed<'a, T>(&'a T);
 
+impl<T: Serialize + DeserializeOwned> Typed<'_, T> {
+    fn read_names(&self, bytes: &[u8]) -> Result<T, DecodeError> {
+        let (value, ignored) = from_named(bytes)?;
+        if ignored.may_differ {
+            cbor::check_variants(self.0, &value).map_err(DecodeError::Changed)?;
+        }
+        Ok(value)
+    }
+}
+
 impl<T: Serialize + DeserializeOwned> Value for Typed<'_, T> {
+    fn symmetry(&self) -> Symmetry {
+        Symmetry::of(self.0)
+    }
+
     fn named(&self) -> Result<Vec<u8>, Error> {
         named(self.0)
     }
 
     fn read_back(&self, bytes: &[u8], with_names: bool) -> Result<Likeness<'static>, DecodeError> {
-        let (value, mut compact) = (decode::<T>(bytes)?, Vec::with_capacity(bytes.len()));
+        let value = if bytes.starts_with(MARK) { self.read_names(bytes)? } else { from_compact(bytes)? };
+        let mut compact = Vec::with_capacity(bytes.len());
         let shape = compact::append(&mut compact, &value, false)?.shape;
         let named = if with_names { Some(cbor::fingerprint(&named(&value)?)) } else { None };
         Ok(Likeness { shape, compact: compact.into(), named })
@@ -178,7 +208,8 @@ fn settle(
 ) -> Result<(), Error> {
     let choose = || {
         let choice = choose(&bytes[start..], value, written);
-        if let Some(proof) = proof.filter(|_| matches!(choice, Choice::Compact) && value.reads_all_fields()) {
+        let holds_for_any_data = || value.reads_all_fields() && value.symmetry().is_complete();
+        if let Some(proof) = proof.filter(|_| matches!(choice, Choice::Compact) && holds_for_any_data()) {
             proof.remember();
         }
         choice
@@ -187,6 +218,7 @@ fn settle(
     let chosen = system.map_or_else(choose, |system| system.scope(choose));
     let unreadable = |reason| Choice::Unreadable(reason, None);
     let named = match chosen.unwrap_or_else(|_| unreadable("decoding it panicked".to_owned())) {
+        Choice::Changed(error) => return Err(error),
         Choice::Unreadable(reason, _) if purpose == Purpose::Store => {
             return Err(Error::new(format_args!("its type cannot read it back: {reason}")));
         }
@@ -205,6 +237,8 @@ enum Choice {
     /// The type changes what it reads in both forms, so names would gain nothing.
     Tidied,
     Named(Vec<u8>),
+    /// The receiver would read another variant, and could not notice.
+    Changed(Error),
     /// With the named form, if no type could read the postcard.
     Unreadable(String, Option<Vec<u8>>),
 }
@@ -214,11 +248,10 @@ fn choose(compact: &[u8], value: &dyn Value, written: Written) -> Choice {
     let named = (written.has_readable_form || needs_guard).then(|| value.named());
     // postcard's decoder has no limit on depth, and that of CBOR has.
     if let Some(named) = named.as_ref().filter(|_| needs_guard) {
-        let read = named.as_ref().map_err(Error::to_string);
-        if let Err(reason) =
-            read.and_then(|named| value.read_back(named, false).map_err(|error| error.to_string()))
-        {
-            return Choice::Unreadable(reason, None);
+        let named = named.as_ref().map_err(|error| DecodeError::Named(error.clone()));
+        match named.and_then(|named| value.read_back(named, false)) {
+            Ok(_) | Err(DecodeError::Changed(_)) => {}
+            Err(error) => return Choice::Unreadable(error.to_string(), None),
         }
     }
     let fingerprint = named.as_ref().and_then(|named| named.as_deref().ok()).map(cbor::fingerprint);
@@ -227,6 +260,9 @@ fn choose(compact: &[u8], value: &dyn Value, written: Written) -> Choice {
         fingerprint.is_some(),
     );
     let in_postcard = (!written.needs_names).then(|| value.read_back(compact, with_names));
+    // A likeness ignores the order of its bytes, so it does not show fields that have changed places.
+    let is_swapped = |read: &Likeness<'_>| read.compact != sent.compact && !value.symmetry().has_same_order;
+    let in_postcard = in_postcard.filter(|read| !read.as_ref().is_ok_and(is_swapped));
     if matches!(&in_postcard, Some(Ok(read)) if *read == sent) {
         return Choice::Compact;
     }
@@ -237,7 +273,10 @@ fn choose(compact: &[u8], value: &dyn Value, written: Written) -> Choice {
     match (in_postcard, value.read_back(&named, with_names)) {
         (Some(Ok(one)), Ok(other)) if one == other => Choice::Tidied,
         (_, Ok(_)) => Choice::Named(named),
-        (Some(Ok(read)), Err(_)) if read.shape == sent.shape => Choice::Tidied,
+        (_, Err(DecodeError::Changed(error))) => Choice::Changed(error),
+        (Some(Ok(read)), Err(_)) if read.shape == sent.shape && value.symmetry().is_complete() => {
+            Choice::Tidied
+        }
         (Some(Err(DecodeError::Postcard(postcard::Error::SerdeDeCustom))), Err(error)) => {
             Choice::Unreadable(error.to_string(), None)
         }
@@ -290,7 +329,7 @@ impl Hasher for Proof {
 }
 
 /// No length, variant, option or number of up to 64 bits begins so in postcard. It ends with the tag of readable CBOR.
-const MARK: &[u8] = b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xD9\xD9\xF7";
+pub(crate) const MARK: &[u8] = b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xD9\xD9\xF7";
 const CBOR_START: usize = 10;
 /// Any thread has the stack to decode this many levels.
 const UNGUARDED_DEPTH_MAX: usize = 64;

@@ -101,25 +101,25 @@ impl HandleCall<AskUnwritable> for Misunderstood {
     }
 }
 
+const WRONG_ECHO: &str = "the server rejects `echo` version 1: the value is written as `(String, u64)` and read as `u64`: \
+    the value does not fit `u64`; use the same type in both builds, or a new version";
+
 fn check<T: std::fmt::Debug>(result: Result<T, CallError>, executed: Executed, message: &str) {
     let error = result.unwrap_err();
     assert_eq!((error.executed(), error.to_string().as_str()), (executed, message));
 }
 
 #[test]
-fn a_message_whose_shape_changed_without_a_version_is_a_decode_error_and_the_session_stays() {
+fn a_message_whose_shape_changed_without_a_version_is_rejected_and_the_session_stays() {
     on_each_network(|network| async move {
         let (a, b) = network.pair().await;
         let lab: Addr<Misunderstood> = a.system.addr(&b.id(), "lab");
-        check(
-            lab.call(WrongEcho("x".into(), 1)).await,
-            Executed::No,
-            "the server could not decode `echo` version 1: the two nodes have different schemas",
-        );
+        check(lab.call(WrongEcho("x".into(), 1)).await, Executed::No, WRONG_ECHO);
         check(
             lab.call(EchoForText(300)).await,
-            Executed::Yes,
-            "`echo` version 1 was executed, but its reply is too large or cannot be read",
+            Executed::No,
+            "the server rejects `echo` version 1: the reply is written as `u64` and read as `String`: \
+             the writer's `u64` may not fit the reader's `String`; use the same type in both builds, or a new version",
         );
         assert_eq!(a.lab_on(&b, "lab").call(Echo(1)).await, Ok(1));
     });
@@ -164,11 +164,7 @@ fn two_types_that_speak_the_same_messages_understand_each_other() {
         a.system.spawn("lab", Lab::default()).await.unwrap();
         // The server here is a Lab, and is called as something else that knows its messages: as from elsewhere.
         let lab: Addr<Misunderstood> = a.system.addr(&a.id(), "lab");
-        check(
-            lab.call(WrongEcho("x".into(), 1)).await,
-            Executed::No,
-            "the server could not decode `echo` version 1: the two nodes have different schemas",
-        );
+        check(lab.call(WrongEcho("x".into(), 1)).await, Executed::No, WRONG_ECHO);
         let fail = Fail("as told".into());
         let error = a.system.addr::<Lab>(&a.id(), "nobody").cast(fail).await.unwrap_err();
         assert_eq!(error.to_string(), "no server `nobody` on node `a`");
@@ -339,7 +335,7 @@ fn a_size_and_a_run_that_is_over_are_named() {
         let lab: Addr<Misunderstood> = a.system.addr(&b.id(), "lab");
         let error = lab.call(WrongEcho("x".repeat(5 << 20), 1)).await.unwrap_err();
         let message = error.to_string();
-        assert!(message.starts_with("a message of 52428"), "{message}");
+        assert!(message.starts_with("a message of 52429"), "{message}");
         assert!(message.ends_with(" bytes is over the limit of 4194304"), "{message}");
         // An address of one server, as it would have been in the ninth run of the node.
         let now = b.system.whereis::<Lab>("lab").unwrap().addr();

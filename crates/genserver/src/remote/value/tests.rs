@@ -9,7 +9,7 @@ use super::*;
 
 fn encoded<T: Serialize + DeserializeOwned + 'static>(value: &T, purpose: Purpose) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
-    append(&mut bytes, value, purpose, None).map(|()| bytes)
+    append(&mut bytes, value, purpose, None).map(|_| bytes)
 }
 
 /// Returns whether it has names.
@@ -132,4 +132,14 @@ fn fields_do_not_shift_between_one_that_is_not_read_and_one_that_is_not_written(
 fn a_map_with_a_fixed_hasher_keeps_its_bytes() {
     type Fixed = std::hash::BuildHasherDefault<std::hash::DefaultHasher>;
     assert!(!travels(&(0..20_u8).map(|key| (key, key)).collect::<std::collections::HashMap<_, _, Fixed>>()));
+}
+
+#[test]
+fn a_zero_that_reads_back_proves_nothing_for_a_type_that_reads_another_integer() {
+    fn not_negative<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
+        i64::deserialize(from)?.try_into().map_err(serde::de::Error::custom)
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Cents(#[serde(deserialize_with = "not_negative")] u32);
+    assert_eq!([Cents(0), Cents(450)].each_ref().map(travels), [false, true]);
 }

@@ -1,0 +1,302 @@
+//! Messages from other nodes in a mailbox. They stay encoded until their server handles them.
+
+use std::any::type_name;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use netcore::Responder;
+use serde::Serialize;
+
+use crate::chain::Chain;
+use crate::envelope::{Content, Core, Handled, Letter, Open, Series, pack, seal};
+use crate::exit::Exit;
+use crate::mailbox::Rejected;
+use crate::message::{Outcome, Request, Wire};
+use crate::process::Process;
+use crate::remote::body::{self, Held, Parcel, Signed};
+use crate::reply::{Remote, ReplyTo, ReplyWriter};
+use crate::server::{HandleCall, HandleCast};
+use crate::signature::read::{self, Cause, Role, Unread};
+use crate::signature::reply::Framing;
+use crate::trace::{self, SpanKind};
+use crate::{json, scope, signature};
+
+/// How the owner of a [`Stepped`](crate::Stepped) server wants a reply.
+#[derive(Clone, Copy)]
+pub(crate) enum ReplyForm {
+    Plain,
+    Signed,
+    Json,
+}
+
+/// Puts a call from another node into the mailbox, still encoded. `JSON`: the caller is to read the reply in that.
+pub(super) fn call<const JSON: bool, S, Old, New>(
+    process: &Process<S>,
+    body: Held,
+    chain: Option<Arc<Chain>>,
+    responder: Responder,
+) -> Result<(), (Responder, Rejected)>
+where
+    S: HandleCall<New>,
+    Old: Request + Wire + Into<New>,
+    Old::Reply: From<New::Reply> + Serialize,
+    New: Request,
+{
+    let writer = if JSON { Replies::<Old, New>::JSON_WRITER } else { Replies::<Old, New>::WRITER };
+    let timer = process.start_call::<Old>(&body, true);
+    let remote = Remote { responder, writer, system: process.system.clone(), timer };
+    let held = body.bytes();
+    let content = EncodedCall::<Old, New> {
+        body,
+        reply: ReplyTo::there(remote, chain),
+        is_stepped: false,
+        message: PhantomData,
+    };
+    process.mailbox.push(seal::<S, _>(content), held, false).map_err(|(mut letter, rejected)| {
+        let responder = letter.as_mut().open().reply.into_responder(&rejected);
+        (responder.expect("a call from another node has one"), rejected)
+    })
+}
+
+pub(super) fn call_letter<S, Old, New>(
+    process: &Process<S>,
+    body: Held,
+    chain: Option<Arc<Chain>>,
+    responder: Responder,
+    form: ReplyForm,
+) -> Letter<S>
+where
+    S: HandleCall<New>,
+    Old: Request + Wire + Into<New>,
+    Old::Reply: From<New::Reply> + Serialize,
+    New: Request,
+{
+    let writer = match form {
+        ReplyForm::Plain => Replies::<Old, New>::WRITER,
+        ReplyForm::Signed => Replies::<Old, New>::SIGNED_WRITER,
+        ReplyForm::Json => Replies::<Old, New>::JSON_WRITER,
+    };
+    let timer = process.start_call::<Old>(&body, false);
+    let remote = Remote { responder, writer, system: process.system.clone(), timer };
+    seal::<S, _>(EncodedCall::<Old, New> {
+        body,
+        reply: ReplyTo::there(remote, chain),
+        is_stepped: true,
+        message: PhantomData,
+    })
+}
+
+/// How the replies of a `New`'s handler reach those who sent an `Old`.
+struct Replies<Old, New>(PhantomData<(Old, New)>);
+
+impl<Old, New> Replies<Old, New>
+where
+    Old: Request + Wire,
+    Old::Reply: From<New::Reply> + Serialize,
+    New: Request,
+{
+    const WRITER: &'static ReplyWriter<New::Reply> = &ReplyWriter {
+        encode: |reply, system| signature::reply::encode::<Old>(&reply.into(), system, Framing::Plain),
+        too_large: None,
+        tag: Old::TAG,
+        version: Old::VERSION,
+    };
+
+    const SIGNED_WRITER: &'static ReplyWriter<New::Reply> = &ReplyWriter {
+        encode: |reply, system| signature::reply::encode::<Old>(&reply.into(), system, Framing::Signed),
+        too_large: None,
+        tag: Old::TAG,
+        version: Old::VERSION,
+    };
+
+    const JSON_WRITER: &'static ReplyWriter<New::Reply> = &ReplyWriter {
+        encode: |reply, _| body::encode_reply(&json::written(&Old::Reply::from(reply))),
+        too_large: Some(json::too_large),
+        tag: Old::TAG,
+        version: Old::VERSION,
+    };
+}
+
+/// Puts a cast from another node into the mailbox, still encoded.
+pub(super) fn cast<S, Old, New>(process: &Process<S>, body: Held) -> Result<(), Rejected>
+where
+    S: HandleCast<New>,
+    Old: Wire + Into<New>,
+    New: Send + 'static,
+{
+    let held = body.bytes();
+    let content = EncodedCast::<Old, New> { body, message: PhantomData };
+    process.mailbox.push(seal::<S, _>(content), held, false).map_err(|(_letter, rejected)| rejected)
+}
+
+pub(super) fn cast_letter<S, Old, New>(body: Held) -> Letter<S>
+where
+    S: HandleCast<New>,
+    Old: Wire + Into<New>,
+    New: Send + 'static,
+{
+    seal::<S, _>(EncodedCast::<Old, New> { body, message: PhantomData })
+}
+
+#[inline]
+fn read_message<M: Wire>(signed: Signed<'_>) -> Result<M, Unread> {
+    read::value(signed.message, signed.signature, Role::Message)
+}
+
+/// Puts casts from another node that came together into the mailbox, still encoded, as far as there is room.
+pub(super) fn casts<S, Old, New>(
+    process: &Process<S>,
+    bodies: &[Bytes],
+    start: usize,
+) -> Result<usize, Rejected>
+where
+    S: HandleCast<New>,
+    Old: Wire + Into<New>,
+    New: Send + 'static,
+{
+    let size = |body: &Bytes| i64::try_from(body.len() - start).unwrap_or(i64::MAX);
+    let room = process.mailbox.reserve(bodies.iter().map(size))?;
+    let taken = &bodies[..room.messages];
+    let parcel = Parcel::of(taken, start, usize::try_from(room.bytes).unwrap_or_default());
+    let series = EncodedCasts::<Old, New> { parcel, message: PhantomData };
+    process.mailbox.push_many(pack(series), room)?;
+    Ok(taken.len())
+}
+
+/// A call from another node: an `Old`, to be handled as a `New`.
+struct EncodedCall<Old, New: Request> {
+    body: Held,
+    reply: ReplyTo<New::Reply>,
+    /// Its owner has errors of its own, so an appended variant is a mismatch like any other.
+    is_stepped: bool,
+    message: PhantomData<fn() -> (Old, New)>,
+}
+
+impl<Old, New> EncodedCall<Old, New>
+where
+    Old: Request + Wire,
+    Old::Reply: From<New::Reply> + Serialize,
+    New: Request,
+{
+    /// The message, if its caller can read the reply.
+    fn read(&mut self) -> Result<Old, Unread> {
+        let signed = self.body.signed();
+        let message = read_message(signed).map_err(|unread| match unread.cause {
+            Cause::AppendedVariant if self.is_stepped => Unread { cause: Cause::Type, ..unread },
+            _ => unread,
+        })?;
+        match signature::reply::check_type::<Old>(signed.reply) {
+            Ok(Framing::Plain) => {}
+            Ok(Framing::Signed) => self.reply.write_with(Replies::<Old, New>::SIGNED_WRITER),
+            Err(mismatch) => return Err(Unread { mismatch, cause: Cause::Type }),
+        }
+        Ok(message)
+    }
+}
+
+impl<S, Old, New> Content<S> for EncodedCall<Old, New>
+where
+    S: HandleCall<New>,
+    Old: Request + Wire + Into<New>,
+    Old::Reply: From<New::Reply> + Serialize,
+    New: Request,
+{
+    const SPAN_KIND: SpanKind = SpanKind::Server;
+
+    fn admit(&self) -> bool {
+        self.reply.begin()
+    }
+
+    async fn handle(mut self, mut core: Box<Core<S>>) -> Handled<S> {
+        let decoded = self.read();
+        let outcome = match decoded {
+            Ok(message) => core.server.call(message.into(), self.reply, &mut core.cx).await,
+            Err(error) => {
+                tracing::warn!(
+                    server = core.cx.pid().to_string(),
+                    tag = Old::TAG,
+                    error = error.text(),
+                    "a call cannot be decoded"
+                );
+                self.reply.refuse_unread(Old::TAG, Old::VERSION, &error);
+                Outcome::Continue
+            }
+        };
+        scope::begin(None, None);
+        (core, outcome)
+    }
+
+    fn refuse(self, exit: &Exit) {
+        self.reply.refuse(exit);
+    }
+
+    fn label() -> &'static str {
+        type_name::<Old>()
+    }
+}
+
+/// A cast from another node: an `Old`, to be handled as a `New`.
+struct EncodedCast<Old, New> {
+    body: Held,
+    message: PhantomData<fn() -> (Old, New)>,
+}
+
+impl<S, Old, New> Content<S> for EncodedCast<Old, New>
+where
+    S: HandleCast<New>,
+    Old: Wire + Into<New>,
+    New: Send + 'static,
+{
+    const SPAN_KIND: SpanKind = SpanKind::Consumer;
+
+    async fn handle(self, mut core: Box<Core<S>>) -> Handled<S> {
+        let decoded = read_message::<Old>(self.body.signed());
+        let outcome = match decoded {
+            Ok(message) => core.server.cast(message.into(), &mut core.cx).await,
+            Err(error) => {
+                tracing::warn!(
+                    server = core.cx.pid().to_string(),
+                    tag = Old::TAG,
+                    error = error.text(),
+                    "a cast cannot be decoded"
+                );
+                trace::fail_current("decode", "the message cannot be decoded");
+                Outcome::Continue
+            }
+        };
+        (core, outcome)
+    }
+
+    fn label() -> &'static str {
+        type_name::<Old>()
+    }
+}
+
+/// Casts from another node that came together: `Old`s, to be handled as `New`s.
+struct EncodedCasts<Old, New> {
+    parcel: Parcel,
+    message: PhantomData<fn() -> (Old, New)>,
+}
+
+impl<S, Old, New> Series<S> for EncodedCasts<Old, New>
+where
+    S: HandleCast<New>,
+    Old: Wire + Into<New>,
+    New: Send + 'static,
+{
+    type Message = New;
+
+    fn next(&mut self, core: &Core<S>) -> Option<New> {
+        let decoded = read_message::<Old>(self.parcel.next()?);
+        if let Err(error) = &decoded {
+            let (server, error) = (core.cx.pid().to_string(), error.text());
+            tracing::warn!(server, tag = Old::TAG, error, "a cast cannot be decoded");
+        }
+        decoded.map(Into::into).ok()
+    }
+
+    fn label() -> &'static str {
+        type_name::<Old>()
+    }
+}

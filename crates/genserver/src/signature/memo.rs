@@ -1,0 +1,75 @@
+//! What a thread has found out about types and signatures.
+//!
+//! Each thread has its own results. So a lookup takes no lock, and a simulation, which has a new thread, depends on no earlier one.
+
+use std::any::TypeId;
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
+use std::thread::LocalKey;
+
+use crate::remote::compact::{hash, mix};
+
+pub(super) struct Memo<V>(RefCell<HashMap<Key, V, BuildHasherDefault<Mixer>>>);
+
+/// A type, and a shape or the [`hash`] of a signature.
+type Key = (TypeId, u64);
+
+impl<V> Memo<V> {
+    pub(super) const fn new() -> Self {
+        Self(RefCell::new(HashMap::with_hasher(BuildHasherDefault::new())))
+    }
+}
+
+#[inline]
+pub(super) fn get<V: Clone>(memo: &'static LocalKey<Memo<V>>, key: Key) -> Option<V> {
+    memo.try_with(|memo| memo.0.borrow().get(&key).cloned()).ok()?
+}
+
+#[cold]
+pub(super) fn insert<V>(memo: &'static LocalKey<Memo<V>>, key: Key, value: V) {
+    // A thread that is ending needs no results.
+    let _ending = memo.try_with(|memo| {
+        let mut entries = memo.0.borrow_mut();
+        if entries.len() >= ENTRIES_MAX {
+            entries.clear();
+        }
+        entries.insert(key, value);
+    });
+}
+
+#[inline]
+pub(super) fn get_or_insert<V: Clone>(
+    memo: &'static LocalKey<Memo<V>>,
+    key: Key,
+    find: impl FnOnce() -> V,
+) -> V {
+    get(memo, key).unwrap_or_else(|| {
+        let value = find();
+        insert(memo, key, value.clone());
+        value
+    })
+}
+
+#[derive(Default)]
+struct Mixer(u64);
+
+impl Hasher for Mixer {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) {
+        self.write_u64(hash(bytes));
+    }
+
+    #[inline]
+    fn write_u64(&mut self, number: u64) {
+        self.0 = mix(self.0, number);
+    }
+
+    #[inline]
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+/// More than the messages of a large program. A full memo starts again.
+const ENTRIES_MAX: usize = 2_048;

@@ -1,0 +1,185 @@
+//! Reads a value that another build may have written as another type.
+
+use std::any::TypeId;
+
+use netcore::input::quote::shortened;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::layout::Layout;
+use super::memo::{self, Memo};
+use super::{Mismatch, compare, lost, of_type, record, transcode};
+use crate::cbor::{self, Symmetry};
+use crate::remote::compact::hash;
+use crate::remote::value;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// Its sender relies on each field.
+    Message,
+    /// A caller does not miss a field that it has never known.
+    Reply,
+}
+
+/// Why a value was not read.
+#[derive(Debug)]
+pub(crate) struct Unread {
+    pub(crate) mismatch: Box<Mismatch>,
+    pub(crate) cause: Cause,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// No difference between the types is known.
+    Value,
+    /// The writer has appended a variant, and changed nothing else.
+    AppendedVariant,
+    Type,
+}
+
+impl Unread {
+    /// For a log line.
+    pub(crate) fn text(&self) -> String {
+        if self.cause == Cause::Value { self.mismatch.reason.clone() } else { self.mismatch.to_string() }
+    }
+}
+
+enum Failure {
+    /// The type rejects the value.
+    Rejected(String),
+    /// The type accepts the value, but may have changed it.
+    Doubtful(String),
+}
+
+impl<E: std::error::Error> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self::Rejected(shortened(&error.to_string()))
+    }
+}
+
+thread_local! {
+    /// The signatures whose postcard a type reads as it was written.
+    static AGREED: Memo<()> = const { Memo::new() };
+}
+
+/// Reads a whole value in the current scope.
+#[inline]
+pub(crate) fn value<T>(body: &[u8], signature: &[u8], role: Role) -> Result<T, Unread>
+where
+    T: Serialize + DeserializeOwned + 'static,
+{
+    let read = match value::in_body(body) {
+        None if signature.is_empty() || is_agreed::<T>(signature) => {
+            value::decode(body).map_err(Failure::from)
+        }
+        None => from_unfamiliar(body, signature, role),
+        Some(named) => from_named(body, named, signature, role),
+    };
+    read.map_err(|failure| explain(failure, signature, &of_type::<T>(), role))
+}
+
+/// Fails if a message is not read because of its type. One with a familiar signature is not decoded for that.
+pub(crate) fn check<T>(body: &[u8], signature: &[u8]) -> Result<(), Unread>
+where
+    T: Serialize + DeserializeOwned + 'static,
+{
+    if signature.is_empty() || (value::in_body(body).is_none() && is_agreed::<T>(signature)) {
+        return Ok(());
+    }
+    value::<T>(body, signature, Role::Message).map(drop)
+}
+
+#[inline]
+pub(super) fn is_agreed<T: 'static>(signature: &[u8]) -> bool {
+    memo::get(&AGREED, (TypeId::of::<T>(), hash(signature))).is_some()
+}
+
+/// The types agree if the value that was read has the signature of the one that was written.
+#[inline(never)]
+fn from_unfamiliar<T>(body: &[u8], signature: &[u8], role: Role) -> Result<T, Failure>
+where
+    T: Serialize + DeserializeOwned + 'static,
+{
+    if let Ok(value) = value::decode::<T>(body)
+        && record::layout_of(&value).is_ok_and(|own| agree(signature, &own))
+    {
+        // What a type writes says nothing about what it reads if it has `deserialize_with`.
+        if Symmetry::of(&value).is_complete() || agree(signature, &parse(&of_type::<T>())?) {
+            memo::insert(&AGREED, (TypeId::of::<T>(), hash(signature)), ());
+            return Ok(value);
+        } else if postcard::to_allocvec(&value).is_ok_and(|own| own == body) {
+            return Ok(value);
+        }
+    }
+    let written = parse(signature)?;
+    let value = from_cbor(&transcode::to_cbor(&written, body)?, role)?;
+    let objections = compare::by_names(&written, &parse(&of_type::<T>())?);
+    // The value shows the tuples that its type hides.
+    let swapped = || compare::by_names(&written, &record::layout_of(&value).ok()?).swapped;
+    match objections.renamed.or(objections.swapped).or_else(swapped) {
+        Some(reason) => Err(Failure::Doubtful(reason)),
+        None => Ok(value),
+    }
+}
+
+pub(super) fn agree(signature: &[u8], own: &Layout<'_>) -> bool {
+    let agreement = || compare::by_position(&Layout::from_bytes(signature)?, own);
+    own.to_bytes() == signature
+        || agreement().is_some_and(|agreement| !agreement.is_reader_unknown && agreement.appended.is_none())
+}
+
+/// The signature is that of the writer's type.
+#[inline(never)]
+fn from_named<T>(body: &[u8], named: &[u8], signature: &[u8], role: Role) -> Result<T, Failure>
+where
+    T: Serialize + DeserializeOwned + 'static,
+{
+    if signature.is_empty() {
+        return Ok(if role == Role::Message { value::decode_whole(body) } else { value::decode(body) }?);
+    }
+    let own = of_type::<T>();
+    if *own != *signature
+        && let Some(reason) = compare::by_names(&parse(signature)?, &parse(&own)?).swapped
+    {
+        return Err(Failure::Doubtful(reason));
+    }
+    from_cbor(named, role)
+}
+
+fn from_cbor<T: Serialize + DeserializeOwned>(sent: &[u8], role: Role) -> Result<T, Failure> {
+    let (value, ignored) = cbor::decode::<T>(sent)?;
+    ignored.check_numbers(&value)?;
+    if !ignored.may_have_dropped() {
+        return Ok(value);
+    }
+    let own = cbor::encode_sorted(&value, ignored.form)?;
+    if cbor::unmarked(&own) == cbor::unmarked(sent)
+        || (role == Role::Reply && !lost::has_gained_field(sent, &own))
+    {
+        return Ok(value);
+    }
+    let rewrite = |cbor: &[u8]| {
+        let (value, unread) = cbor::decode::<T>(cbor).ok()?;
+        Some((cbor::encode_sorted(&value, ignored.form).ok()?, unread))
+    };
+    match lost::dropped_field(sent, &ignored, &own, &rewrite) {
+        Some(field) => Err(Failure::Doubtful(format!("the reader has no field `{field}`"))),
+        None => Ok(value),
+    }
+}
+
+fn parse(signature: &[u8]) -> Result<Layout<'_>, Failure> {
+    Layout::from_bytes(signature).ok_or_else(|| Failure::Doubtful("its signature is malformed".to_owned()))
+}
+
+#[cold]
+fn explain(failure: Failure, signature: &[u8], own: &[u8], role: Role) -> Unread {
+    let layout = |bytes| Layout::from_bytes(bytes).unwrap_or_default();
+    let (reason, cause) = match (failure, compare::by_position(&layout(signature), &layout(own))) {
+        (Failure::Doubtful(reason), _) | (Failure::Rejected(reason), None) => (reason, Cause::Type),
+        (Failure::Rejected(reason), Some(agreement)) => {
+            (reason, if agreement.appended.is_some() { Cause::AppendedVariant } else { Cause::Value })
+        }
+    };
+    Unread { mismatch: Box::new(Mismatch::new(signature, own, reason, role)), cause }
+}
