@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use genserver::{CallError, Exit, GenServer, LocalAddr, Resources, ServerInfo, System, Undecoded, Wire};
+use genserver::signature::{Mismatch, Signature};
+use genserver::{Exit, GenServer, LocalAddr, Resources, ServerInfo, System, Undecoded, Wire};
 use netkernel::BoxFuture;
 use tokio::sync::oneshot;
 
@@ -56,7 +57,7 @@ pub struct Kind<S: GenServer> {
     is_sound: AtomicBool,
 }
 
-type Reader<S> = fn(&System, &[u8]) -> Result<S, CallError>;
+type Reader<S> = fn(&System, &[u8], &Signature) -> Result<S, Mismatch>;
 
 enum Merge<S> {
     Sync(Box<dyn Fn(S, S) -> S + Send + Sync>),
@@ -71,7 +72,7 @@ impl<S: GenServer + Wire> Kind<S> {
     /// A kind whose servers `begin` creates from their key. It runs for every new key, between other keys' messages, so
     /// slow work belongs in [`GenServer::init`].
     pub fn new(begin: impl Fn(&str) -> S + Send + Sync + 'static) -> Self {
-        let read: Reader<S> = |system, state| system.decode::<S>(state);
+        let read: Reader<S> = System::decode_signed;
         Self {
             begin: Box::new(begin),
             merge: None,
@@ -148,20 +149,27 @@ impl<S: GenServer + Wire> Kind<S> {
     /// Converts states of an earlier version, which come from nodes that are not upgraded yet.
     #[must_use]
     pub fn upgrade<Old: Wire + Into<S>>(mut self) -> Self {
-        let read: Reader<S> = |system, state| system.decode::<Old>(state).map(Into::into);
+        let read: Reader<S> =
+            |system, state, signature| system.decode_signed::<Old>(state, signature).map(Into::into);
         self.readers.insert((Old::TAG, Old::VERSION), read);
         self
     }
 
     fn read(&self, system: &System, state: &State) -> Result<(S, u64), Exit> {
-        let saved: Saved = system.decode(state).map_err(failed)?;
+        let (saved, signature) = Saved::read(state).ok_or_else(|| failed("its state is malformed"))?;
         let Some(read) = self.readers.get(&(saved.tag.as_str(), saved.version)) else {
             let Saved { tag, version, .. } = saved;
             return Err(failed(format_args!(
                 "its state is a `{tag}` version {version}, which this node cannot read"
             )));
         };
-        let server = contain(|| under_lock(|| read(system, &saved.state)))?.map_err(failed)?;
+        let server =
+            contain(|| under_lock(|| read(system, &saved.state, &signature)))?.map_err(|mismatch| {
+                failed(format_args!(
+                    "its state, a `{}` version {}, cannot be decoded: {mismatch}",
+                    saved.tag, saved.version
+                ))
+            })?;
         Ok((server, saved.handled))
     }
 
@@ -235,7 +243,7 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
     ) -> Result<Arc<dyn AnyServer>, Exit> {
         let (server, before) = match state.map(|state| (state, self.read(system, state))) {
             Some((_, Ok(read))) => read,
-            Some((state, Err(exit))) if handled(system, state) != Some(0) => return Err(exit),
+            Some((state, Err(exit))) if handled(state) != Some(0) => return Err(exit),
             // A state that has handled no message can be discarded. It may be of another type, which accepted none.
             _ => {
                 let server = contain(|| under_lock(|| (self.begin)(watch.key().name())))?;
@@ -269,13 +277,13 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
     fn merge(&self, system: &System, key: &Key, one: State, other: State) -> Merged {
         let both = || Ok((self.read(system, &one)?, self.read(system, &other)?));
         match &self.merge {
-            None => Merged::Now(busier(system, one, other)),
+            None => Merged::Now(busier(one, other)),
             Some(Merge::Sync(merge)) => {
                 let merged = both().and_then(|(one, other)| {
                     let state = contain(|| under_lock(|| merge(one.0, other.0)))?;
                     save(system, &state, one.1 + other.1)
                 });
-                Merged::Now(merged.unwrap_or_else(|exit| unmerged(system, key, &exit, one, other)))
+                Merged::Now(merged.unwrap_or_else(|exit| unmerged(key, &exit, one, other)))
             }
             Some(Merge::Async(merge)) => {
                 let merging = both().map(|(one, other)| (merge(one.0, other.0), one.1 + other.1));
@@ -285,7 +293,7 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
                         let (state, handled) = merging?;
                         save(&system, &state.await.map_err(failed)?, handled)
                     };
-                    Ok(merged.await.unwrap_or_else(|exit| unmerged(&system, &key, &exit, one, other)))
+                    Ok(merged.await.unwrap_or_else(|exit| unmerged(&key, &exit, one, other)))
                 }))
             }
         }
@@ -299,23 +307,23 @@ pub(crate) enum Merged {
 
 pub(crate) type PendingState = BoxFuture<'static, Result<State, Exit>>;
 
-fn unmerged(system: &System, key: &Key, exit: &Exit, one: State, other: State) -> State {
+fn unmerged(key: &Key, exit: &Exit, one: State, other: State) -> State {
     tracing::error!(
         key = key.to_string(),
         exit = exit.to_string(),
         "two states cannot be merged: the one that has handled more messages stays"
     );
-    busier(system, one, other)
+    busier(one, other)
 }
 
 /// Of two states, the one whose servers have handled more messages.
-pub(crate) fn busier(system: &System, one: State, other: State) -> State {
-    if handled(system, &other) > handled(system, &one) { other } else { one }
+pub(crate) fn busier(one: State, other: State) -> State {
+    if handled(&other) > handled(&one) { other } else { one }
 }
 
 /// How many messages the servers of a state have handled.
-fn handled(system: &System, state: &State) -> Option<u64> {
-    system.decode::<Saved>(state).ok().map(|saved| saved.handled)
+fn handled(state: &State) -> Option<u64> {
+    Saved::read(state).map(|(saved, _)| saved.handled)
 }
 
 /// The type-erased running server of a key.
@@ -368,9 +376,11 @@ impl<S: GenServer + Wire> AnyServer for Started<S> {
 }
 
 fn save<S: Wire>(system: &System, server: &S, handled: u64) -> Result<State, Exit> {
-    let state = contain(|| system.encode(server))?.map_err(failed)?;
+    let (state, signature) = contain(|| system.encode_stored_signed(server))?.map_err(|error| {
+        failed(format_args!("`{}` version {} cannot be encoded: {error}", S::TAG, S::VERSION))
+    })?;
     let saved = Saved { tag: S::TAG.to_owned(), version: S::VERSION, handled, state };
-    system.encode(&saved).map_err(failed)
+    Ok(saved.write(&signature))
 }
 
 fn failed(error: impl fmt::Display) -> Exit {

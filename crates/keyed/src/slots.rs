@@ -200,7 +200,7 @@ impl Slots {
         match self.shared.kind(key.kind()) {
             _ if one.is_empty() => Merged::Now(other),
             Some(kind) => kind.merge(&self.shared.system, key, one, other),
-            None => Merged::Now(busier(&self.shared.system, one, other)),
+            None => Merged::Now(busier(one, other)),
         }
     }
 

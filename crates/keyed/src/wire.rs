@@ -10,12 +10,13 @@
 //! ```
 
 use bytes::Bytes;
+use genserver::signature::Signature;
 use genserver::{Request as Call, Undecoded, Wire};
 use netkernel::{NodeId, Responder, ServerName};
 use serde::{Deserialize, Serialize};
 
 use crate::key::Key;
-use crate::proto::{Answer, Request};
+use crate::proto::{Answer, Request, State};
 
 /// The name of this layer on every node.
 #[must_use]
@@ -86,6 +87,19 @@ impl Call for Ask {
     type Reply = Vec<Option<Reply>>;
 }
 
+/// The same from a member that reads the signatures of states, which releases before 0.1.5 reject.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AskSigned(pub(crate) Ask);
+
+impl Wire for AskSigned {
+    const TAG: &'static str = "ask";
+    const VERSION: u16 = 2;
+}
+
+impl Call for AskSigned {
+    type Reply = Vec<Option<Reply>>;
+}
+
 /// The answer to one request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
@@ -124,7 +138,7 @@ impl Call for Fetch {
     type Reply = Bytes;
 }
 
-/// The state of a server that is deactivated or in transit.
+/// The state of a server that is deactivated or in transit. The signature of `state` follows it, if it is known.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Saved {
     /// The tag and version of the state's type.
@@ -137,6 +151,23 @@ pub(crate) struct Saved {
 
 impl Wire for Saved {
     const TAG: &'static str = "state";
+}
+
+impl Saved {
+    pub(crate) fn write(&self, signature: &Signature) -> State {
+        let saved = postcard::to_allocvec(self).expect("plain data, and a growing buffer");
+        [&saved, signature.as_bytes()].concat().into()
+    }
+
+    pub(crate) fn read(state: &[u8]) -> Option<(Self, Signature)> {
+        let (saved, signature) = postcard::take_from_bytes(state).ok()?;
+        Some((saved, Signature::from_bytes(signature)))
+    }
+
+    pub(crate) fn without_signature(state: &State) -> State {
+        let signature = Self::read(state).map_or(0, |(_, signature)| signature.as_bytes().len());
+        state.slice(..state.len() - signature)
+    }
 }
 
 #[cfg(test)]
