@@ -7,7 +7,8 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use genserver::cbor::{Form, Transcoder};
+use genserver::cbor::{self, Form, Transcoder};
+use genserver::signature::Signature;
 use genserver::{Cx, GenServer, HandleCast, Tagged, Wire};
 use groups::Groups;
 use keyed::Key;
@@ -22,7 +23,8 @@ use crate::client::call::PreparedCall;
 use crate::error::Error;
 use crate::format::registers::Put;
 use crate::format::rows::reminders::{STANDBY_MS, Scheduled};
-use crate::format::wire::{Answered, Ask, Message, Withdraw, tagged};
+use crate::format::signed::SIGNED_VERSION;
+use crate::format::wire::{Answered, Ask, AskTrailer, Message, Withdraw, tagged};
 use crate::format::{encoding, registers};
 use crate::leader::{Leader, Release};
 use crate::messages::outbox;
@@ -161,14 +163,14 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
         // The clock is rounded down, and a reminder is never early.
         let due_ms =
             now_ms.saturating_add(schedule::milliseconds(delay.min(CENTURY)) + u64::from(!delay.is_zero()));
-        let reminder = encode(self, &message)
-            .map(|message| Scheduled { set_ms: Some(now_ms), ..Scheduled::once(due_ms, message) });
+        let reminder =
+            encode(self, &message).map(|message| Scheduled { set_ms: Some(now_ms), ..once(due_ms, message) });
         Effects::of(self).remind(name, reminder);
     }
 
     fn remind_at<M: Wire>(&mut self, name: &str, due: SystemTime, message: M) {
         let due_ms = schedule::milliseconds(schedule::since_1970(due).min(2 * CENTURY));
-        let reminder = encode(self, &message).map(|message| Scheduled::once(due_ms, message));
+        let reminder = encode(self, &message).map(|message| once(due_ms, message));
         Effects::of(self).remind(name, reminder);
     }
 
@@ -180,14 +182,14 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
             Ok(Scheduled {
                 repeat: Some(schedule.clone()),
                 set_ms: Some(now_ms),
-                ..Scheduled::once(due_ms.min(LAST_MS), message)
+                ..once(due_ms.min(LAST_MS), message)
             })
         });
         Effects::of(self).remind(name, reminder);
     }
 
     fn remind_after_loss<M: Wire>(&mut self, name: &str, message: M) {
-        let reminder = encode(self, &message).map(|message| Scheduled::once(STANDBY_MS, message));
+        let reminder = encode(self, &message).map(|message| once(STANDBY_MS, message));
         Effects::of(self).remind(name, reminder);
     }
 
@@ -223,8 +225,12 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
     }
 
     fn send<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M) {
-        let sent = encode(self, &message).and_then(|message| Ok(Message { to: to.parsed()?, message }));
-        Effects::of(self).push(sent.map(|sent| Effect::Send(sent, Some(Transcoder::of::<M>()), to.declared)));
+        let encoded = encode(self, &message);
+        Effects::of(self).push(encoded.and_then(|(message, signature)| {
+            let sent_type =
+                SentType { transcoder: Some(Transcoder::of::<M>()), signature, declared: to.declared };
+            Ok(Effect::Send(Message { to: to.parsed()?, message }, sent_type))
+        }));
     }
 
     fn send_unlimited<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M) {
@@ -238,11 +244,14 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
         known.is_none_or(|(leader, key)| outbox::has_room(&leader, &key))
     }
 
-    fn send_call(&mut self, PreparedCall { part, declared, trace }: PreparedCall, ticket: u64) {
+    fn send_call(&mut self, PreparedCall { part, signatures, declared, trace }: PreparedCall, ticket: u64) {
+        let trailer = AskTrailer { signatures, stores_signatures: self.has_store_version(SIGNED_VERSION) };
         let effects = Effects::of(self);
         let (declared, from) = (declared.map(str::to_owned), effects.key.clone());
         let ask = Ask { message: part.message, refusals: part.refusals, declared, trace, from, ticket };
-        effects.push(Ok(Effect::Send(Message { to: part.key, message: tagged(&ask) }, None, None)));
+        let message =
+            Tagged { tag: Ask::TAG.to_owned(), version: Ask::VERSION, body: shards::encode(&(ask, trailer)) };
+        effects.push(Ok(Effect::Send(Message { to: part.key, message }, SentType::default())));
         effects.push(Ok(Effect::Unlimited));
     }
 
@@ -251,7 +260,7 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
         let Ok(to) = to.parse() else { return };
         let effects = Effects::of(self);
         let message = tagged(&Withdraw { from: effects.key.clone(), ticket, replaces_call: false });
-        effects.push(Ok(Effect::Send(Message { to, message }, None, None)));
+        effects.push(Ok(Effect::Send(Message { to, message }, SentType::default())));
         effects.push(Ok(Effect::Unlimited));
     }
 
@@ -261,13 +270,19 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
 
     fn set_register<T: Wire>(&mut self, registers: &str, key: &str, value: &T) {
         let put = Put::of(self.system(), value).map_err(Error::rolled_back);
-        let sent = put.and_then(|put| registers::message(registers, key, &put));
-        Effects::of(self).push(sent.map(|sent| Effect::Send(sent, None, Some(T::TAG))));
+        Effects::of(self).push(put.and_then(|put| {
+            let message = registers::message(registers, key, &put)?;
+            Ok(Effect::Send(
+                message,
+                SentType { transcoder: None, signature: put.signature, declared: Some(T::TAG) },
+            ))
+        }));
     }
 
     fn remove_register(&mut self, registers: &str, key: &str) {
         Effects::of(self).push(
-            registers::message(registers, key, &Put::default()).map(|sent| Effect::Send(sent, None, None)),
+            registers::message(registers, key, &Put::default())
+                .map(|sent| Effect::Send(sent, SentType::default())),
         );
     }
 
@@ -288,18 +303,38 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
     }
 
     fn emit<E: Serialize + ?Sized>(&mut self, stream: &str, event: &E) {
-        let newest =
-            if self.has_store_version(encoding::READABLE_VERSION) { Form::Readable } else { Form::Compact };
-        let emitted = encoding::encode_as(event, newest).map_err(Error::rolled_back).map(|encoded| {
-            let compact = (Form::of(&encoded) == Form::Readable).then(|| encoding::encode(event).ok());
-            Effect::Emit(stream.to_owned(), encoded, compact.flatten())
-        });
-        Effects::of(self).push(emitted);
+        emit_checked(self, stream, event, |_| Ok(()));
     }
 }
 
-fn encode<S: GenServer, M: Wire>(cx: &Cx<S>, message: &M) -> Result<Tagged, Error> {
+/// Emits an event in a form that `check` accepts.
+pub(crate) fn emit_checked<S: GenServer, E: Serialize + ?Sized>(
+    cx: &mut Cx<S>,
+    stream: &str,
+    event: &E,
+    check: impl Fn(&[u8]) -> Result<(), cbor::Error>,
+) {
+    let newest =
+        if cx.has_store_version(encoding::READABLE_VERSION) { Form::Readable } else { Form::Compact };
+    let encode = |form| {
+        let encoded = cbor::encode_unread(event, form)?;
+        cx.system().scope(|| check(&encoded)).map(|()| Bytes::from(encoded))
+    };
+    let forms = match encode(newest) {
+        Ok(encoded) if Form::of(&encoded) == Form::Readable => Ok((encoded, encode(Form::Compact).ok())),
+        Err(error) if error.is_other_variant() => encode(Form::Compact).map(|compact| (compact, None)),
+        encoded => encoded.map(|encoded| (encoded, None)),
+    };
+    let emitted = forms.map(|(encoded, compact)| Effect::Emit(stream.to_owned(), encoded, compact));
+    Effects::of(cx).push(emitted.map_err(Error::rolled_back));
+}
+
+fn encode<S: GenServer, M: Wire>(cx: &Cx<S>, message: &M) -> Result<(Tagged, Signature), Error> {
     encoding::body(cx.system(), message).map_err(Error::rolled_back)
+}
+
+fn once(due_ms: u64, (message, signature): (Tagged, Signature)) -> Scheduled {
+    Scheduled { signature, ..Scheduled::once(due_ms, message) }
 }
 
 /// The effects of the running turn.
@@ -318,8 +353,7 @@ pub(crate) struct Effects {
 pub(crate) enum Effect {
     /// Sets the reminder of a name, or cancels it.
     Remind(String, Option<Scheduled>),
-    /// The messages of registers have no transcoder, because callers of any release read their values.
-    Send(Message, Option<Transcoder>, DeclaredTag),
+    Send(Message, SentType),
     /// No limit rejects the message of the effect before.
     Unlimited,
     /// To a stream. A readable event has its compact form too, in case only that one fits.
@@ -328,6 +362,16 @@ pub(crate) enum Effect {
     Release(Release),
     /// The call gets no receipt under its idempotency key, unless the turn has another effect.
     KeepKeyUnused,
+}
+
+/// What the sender of a message knows about the types in it. A message of this crate has the default.
+#[derive(Default)]
+pub(crate) struct SentType {
+    /// The messages of registers have none, because callers of any release read their values.
+    pub(crate) transcoder: Option<Transcoder>,
+    /// Of the message, or of a register's value.
+    pub(crate) signature: Signature,
+    pub(crate) declared: DeclaredTag,
 }
 
 pub(crate) type Publication = Box<dyn FnOnce(Groups) -> BoxFuture<'static, ()> + Send>;

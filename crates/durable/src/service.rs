@@ -66,6 +66,9 @@ impl Service {
         let host = Arc::new(Host::new(net, Arc::clone(&client.router), topology, data_dir.as_deref()));
         client.host.get_or_init(|| Arc::downgrade(&host));
         let node = Arc::new(Node::new(client, groups));
+        let weak = Arc::downgrade(&node);
+        let resources = move |kind: &str| Some(weak.upgrade()?.kind(kind).ok()?.options().resources.clone());
+        node.client.resources.get_or_init(|| Box::new(resources));
         Self(Arc::new(Owner { leaders: Arc::new(Leaders::new(Arc::clone(&node))), node, host }))
     }
 

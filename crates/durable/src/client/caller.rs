@@ -48,6 +48,13 @@ impl Caller {
         Durable::new(Arc::clone(&self.0), kind)
     }
 
+    /// A [resource](crate::Kind::resource) of a kind, if this node has declared that kind.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resource<T: Clone + 'static>(&self, kind: &str) -> Option<T> {
+        self.0.resources.get()?(kind)?.get().cloned()
+    }
+
     /// The registers of a name of up to 63 bytes without `/`. They need no declaration.
     #[must_use]
     pub fn registers<T: Wire>(&self, name: &str) -> Registers<T> {

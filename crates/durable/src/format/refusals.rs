@@ -29,6 +29,9 @@ impl Refusals {
 
     /// Whether the reply of a plain call refuses. The error is for a `Result` that cannot be sent, because it may be an `Err`.
     pub(crate) fn judge(self, reply: &Result<Bytes, Error>) -> Result<bool, Error> {
+        if let Err(error @ Error::RolledBack { .. }) = reply {
+            return Err(error.clone());
+        }
         let is_unwritten = |reply: &[u8]| self == Self::Json && Self::Result.include(reply);
         match reply {
             _ if self == Self::None => Ok(false),
@@ -42,6 +45,7 @@ impl Refusals {
     }
 
     pub(crate) fn include(self, reply: &[u8]) -> bool {
+        let reply = super::signed::bare(reply);
         match self {
             Self::None => false,
             Self::Result => match cbor::in_body(reply) {

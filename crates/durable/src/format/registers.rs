@@ -36,10 +36,7 @@ pub(crate) struct Names(Bytes);
 impl Names {
     /// `encoded` is the value as it travels.
     fn of<T: Wire>(system: &System, value: &T, encoded: &Tagged) -> Self {
-        if FIXED_TAGS.contains(&T::TAG)
-            || cbor::in_body(&encoded.body).is_some()
-            || encoded.body.len() > NAMED_BYTES_MAX
-        {
+        if is_fixed::<T>() || cbor::in_body(&encoded.body).is_some() || encoded.body.len() > NAMED_BYTES_MAX {
             return Self::default();
         }
         let names = system.scope(|| forms::write(value, Form::Readable)).ok();
@@ -158,7 +155,7 @@ impl Put {
     /// One without a [`Keep`], and the outline for that.
     pub(crate) fn outlined<T: Wire>(system: &System, value: &T) -> Result<(Self, Option<Outline>), String> {
         let (encoded, signature) = encoding::body(system, value)?;
-        let signature = if FIXED_TAGS.contains(&T::TAG) { Signature::default() } else { signature };
+        let signature = if is_fixed::<T>() { Signature::default() } else { signature };
         let put = Self {
             names: Names::of(system, value, &encoded),
             value: Some(encoded),
@@ -166,7 +163,7 @@ impl Put {
             ..Self::default()
         };
         let outline = system.scope(|| match put.named() {
-            _ if FIXED_TAGS.contains(&T::TAG) => None,
+            _ if is_fixed::<T>() => None,
             Some(named) => cbor::outline_of::<T>(named),
             None => cbor::outline_of::<T>(&encoding::encode(value).ok()?),
         });
@@ -274,6 +271,11 @@ pub(crate) fn message(registers: &str, key: &str, put: &Put) -> Result<Message, 
     let body = encode(put);
     let message = Tagged { tag: Put::TAG.to_owned(), version: Put::VERSION, body };
     Ok(Message { to: Key::new(&format!("{KIND_PREFIX}{registers}"), key)?, message })
+}
+
+/// A program's own `Unit` has the tag of `()`.
+fn is_fixed<T: Wire>() -> bool {
+    FIXED_TAGS.contains(&T::TAG) && (T::TAG != <()>::TAG || size_of::<T>() == 0)
 }
 
 /// Begins the kind of all registers, and of no other server.

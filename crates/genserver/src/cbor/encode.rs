@@ -3,11 +3,14 @@
 use std::any::type_name;
 use std::cell::Cell;
 use std::convert::Infallible;
+use std::fmt::Display;
+use std::panic::Location;
 
 use cbor4ii::core::enc::{self, Encode};
 use cbor4ii::core::types::{Array, Bytes, Map};
 use serde::ser::{self, Serialize, Serializer};
 
+use super::marks::{self, Marks};
 use super::{BREAK, Depth, Error, Form, NULL, SOME, exact_length, needs_sorting, sort_items};
 
 /// Encodes a value in the compact form.
@@ -37,13 +40,30 @@ pub fn encode_sorted<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Vec
     Encoder::new(form, true).whole(value)
 }
 
+/// Like [`encode_sorted`], for a writer that cannot read the value back. A reader fails rather than take an id for a string.
+///
+/// # Errors
+///
+/// As for [`encode`].
+pub fn encode_unread<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Vec<u8>, Error> {
+    let mut first = Encoder { marks: Some(Marks::default()), ..Encoder::new(form, true) };
+    let bytes = first.whole(value)?;
+    match first.marks.filter(|marks| !marks.is_empty()) {
+        None => Ok(bytes),
+        marks => Encoder { marks, ..Encoder::new(form, true) }.whole(value),
+    }
+}
+
 struct Encoder {
     bytes: Vec<u8>,
     depth: Depth,
     form: Form,
-    /// A type has asked for the form.
-    was_asked: Cell<bool>,
+    /// The number of bytes when a type last asked for the form.
+    asked_at: Cell<Option<usize>>,
     sorts: bool,
+    marks: Option<Marks>,
+    /// The next text is a copy of a marked one.
+    keeps_mark: bool,
 }
 
 /// A list or a map that is being written.
@@ -68,17 +88,42 @@ impl Encoder {
             bytes: Vec::with_capacity(CAPACITY),
             depth: Depth::new(),
             form,
-            was_asked: Cell::new(false),
+            asked_at: Cell::new(None),
+            marks: None,
+            keeps_mark: false,
             sorts,
         }
     }
 
-    fn whole<T: Serialize + ?Sized>(mut self, value: &T) -> Result<Vec<u8>, Error> {
-        value.serialize(&mut self)?;
-        if self.was_asked.get() {
+    fn whole<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<Vec<u8>, Error> {
+        self.value(value)?;
+        if self.asked_at.get().is_some() {
             self.bytes.splice(..0, self.form.mark().iter().copied());
         }
-        Ok(self.bytes)
+        Ok(std::mem::take(&mut self.bytes))
+    }
+
+    #[inline]
+    fn value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        if let Some(marks) = &mut self.marks {
+            marks.enter(value);
+        }
+        value.serialize(self)
+    }
+
+    /// `source` is the file or the type that writes it.
+    #[inline]
+    fn text(&mut self, text: &str, source: &'static str) -> Result<(), Error> {
+        let has_asked = self.asked_at.get() == Some(self.bytes.len());
+        let is_marked = std::mem::take(&mut self.keeps_mark)
+            || self.marks.as_mut().is_some_and(|marks| marks.choose(text, source, has_asked));
+        if !is_marked {
+            return self.item(&text);
+        }
+        self.bytes.push(marks::HEAD);
+        self.bytes.extend((text.len() as u64).to_be_bytes());
+        self.bytes.extend_from_slice(text.as_bytes());
+        Ok(())
     }
 
     #[inline]
@@ -89,7 +134,7 @@ impl Encoder {
     #[inline]
     fn inner<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         self.depth.enter()?;
-        value.serialize(&mut *self)?;
+        self.value(value)?;
         self.depth.leave();
         Ok(())
     }
@@ -178,7 +223,16 @@ impl<'a> Serializer for &'a mut Encoder {
         serialize_u128(u128);
         serialize_f32(f32);
         serialize_f64(f64);
-        serialize_str(&str);
+    }
+
+    #[inline]
+    #[track_caller]
+    fn serialize_str(self, value: &str) -> Result<(), Error> {
+        self.text(value, Location::caller().file())
+    }
+
+    fn collect_str<T: Display + ?Sized>(self, value: &T) -> Result<(), Error> {
+        self.text(&value.to_string(), type_name::<T>())
     }
 
     fn serialize_char(self, value: char) -> Result<(), Error> {
@@ -213,9 +267,10 @@ impl<'a> Serializer for &'a mut Encoder {
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
         self,
-        _: &'static str,
+        name: &'static str,
         value: &T,
     ) -> Result<(), Error> {
+        self.keeps_mark = name == marks::MARKED;
         self.inner(value)
     }
 
@@ -286,7 +341,7 @@ impl<'a> Serializer for &'a mut Encoder {
     }
 
     fn is_human_readable(&self) -> bool {
-        self.was_asked.set(true);
+        self.asked_at.set(Some(self.bytes.len()));
         self.form == Form::Readable
     }
 }

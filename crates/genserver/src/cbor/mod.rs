@@ -51,6 +51,7 @@ use crate::message::Wire;
 use crate::remote::body;
 use crate::remote::value::Purpose;
 pub use crate::remote::value::{as_body, in_body};
+use crate::signature::read::{Role, dropped_field};
 
 /// What a type learns when it asks whether the format is human-readable. `Uuid` and `IpAddr` are then texts, as in JSON.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -142,8 +143,11 @@ impl Transcoder {
         Self {
             to_cbor: |postcard, form| encode_as(&body::decode_here::<M>(postcard).ok()?, form).ok(),
             to_postcard: |cbor| {
-                let (message, ignored) = decode::<M>(cbor)?;
+                let (message, mut ignored) = decode::<M>(cbor)?;
                 ignored.check_numbers(&message)?;
+                if ignored.with_value.is_none() {
+                    ignored.with_value = dropped_field(cbor, &message, &ignored, Role::Message)?;
+                }
                 Ok((body::encode_value(&message, Purpose::Commit, None)?, ignored))
             },
         }

@@ -23,6 +23,7 @@ use crate::execution::wave::Wave;
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
 use crate::format::payload::Payload;
+use crate::format::readers::Readers;
 use crate::format::timetable::Overlap;
 use crate::format::wire::KIND_PREFIX;
 use crate::function::Workflow;
@@ -48,6 +49,7 @@ use crate::server::Server;
 pub struct Kind<I, O> {
     function: Function,
     signals: BTreeMap<String, Check>,
+    readers: Readers,
     retry: Retry,
     step_timeout: Duration,
     concurrent_steps: usize,
@@ -83,6 +85,7 @@ where
                 )
             }),
             signals: BTreeMap::new(),
+            readers: Readers::default().with::<I>(),
             retry: Retry::default(),
             step_timeout: Duration::from_secs(60),
             concurrent_steps: 10_000,
@@ -108,8 +111,16 @@ where
 
     /// Like [`signal`](Self::signal), for a declared name.
     pub fn accepting<T: Serialize + DeserializeOwned>(mut self, signal: names::Signal<T>) -> Self {
-        let check = Check { unknown_field: Payload::field_unknown_to::<T>, ..Check::of::<T>() };
+        let check = Check { fits: Payload::check_exact::<T>, unknown_field: Payload::field_unknown_to::<T> };
         self.signals.insert(signal.name().to_owned(), check);
+        self.read_back::<T>()
+    }
+
+    /// Reads each result, signal or progress of this type back, and rejects one that would arrive as another variant of an untagged enum.
+    ///
+    /// The types of the input and of [accepted](Self::accepting) signals are read back anyway. Of the others, only `Serialize` is known.
+    pub fn read_back<T: Serialize + DeserializeOwned>(mut self) -> Self {
+        self.readers = self.readers.with::<T>();
         self
     }
 
@@ -205,7 +216,8 @@ where
     ///
     /// It follows the declaration that most of the running members have, and starts no run while most of them lack it.
     pub fn schedule(mut self, key: &str, schedule: Schedule, input: &I, overlap: Overlap) -> Self {
-        self.schedules.insert(key.to_owned(), (schedule, Payload::in_form(input, Form::Readable), overlap));
+        self.schedules
+            .insert(key.to_owned(), (schedule, self.readers.encode(input, Form::Readable), overlap));
         self
     }
 
@@ -225,11 +237,13 @@ where
             function: self.function,
             statistics: system.statistics().subject("workflow", name),
             input: InputType {
+                fits: Payload::check_exact::<I>,
                 canonical: |input, system| Payload::of(&input.decode_in::<I>(system)?),
                 replacing: Payload::replacing::<I>,
                 unknown_field: Payload::field_unknown_to::<I>,
             },
             signals: self.signals,
+            readers: self.readers,
             retry: self.retry,
             step_timeout: self.step_timeout,
             steps: Slots::new(self.concurrent_steps),

@@ -26,6 +26,7 @@ use serde::de::DeserializeOwned;
 
 use crate::client::kind::Kind;
 use crate::client::updates::Updates;
+use crate::execution::definition::Definition;
 use crate::format::error::Error;
 use crate::format::features::Features;
 use crate::format::journal::{Entry, Progress, check_name};
@@ -111,9 +112,9 @@ impl<I: Serialize, O> Run<I, O> {
     /// Starts the run, and returns when that is committed. A key starts once, so this is safe to repeat: the result is then
     /// `false`, or [`Error::InputDiffers`].
     pub fn start(&self, input: &I) -> Command<bool> {
-        Command::checked(
-            Forms::of(input).map(|input| input.call(&self.address(), |input| Start::new(input, None))),
-        )
+        self.forms(input).map_or_else(Command::failed, |input| {
+            input.command(&self.address(), |input| Start::new(input, None))
+        })
     }
 
     /// Starts the run exactly once, if the turn of this durable server commits. If its key has another input, that is reported.
@@ -131,10 +132,9 @@ impl<I: Serialize, O> Run<I, O> {
     /// It is for schedules that a program creates while it runs. [Declare](Kind::schedule) the others. Calling it again replaces the
     /// schedule and the input, and begins one again that was [cancelled](Self::cancel). A [pause](Self::pause) stays.
     pub fn start_on(&self, schedule: &Schedule, input: &I) -> Command<bool> {
-        Command::checked(
-            Forms::of(input)
-                .map(|input| input.call(&self.address(), |input| Control::Schedule(schedule.clone(), input))),
-        )
+        self.forms(input).map_or_else(Command::failed, |input| {
+            input.command(&self.address(), |input| Control::Schedule(schedule.clone(), input))
+        })
     }
 
     /// [Starts](Self::start) the run and waits for its [result](Self::result), in one request.
@@ -146,7 +146,7 @@ impl<I: Serialize, O> Run<I, O> {
     where
         O: DeserializeOwned,
     {
-        let (run, input) = (self.clone(), Forms::of(input));
+        let (run, input) = (self.clone(), self.forms(input));
         async move { run.wait(Some(input?)).await }
     }
 }
@@ -213,10 +213,10 @@ impl<I, O> Run<I, O> {
     pub fn signal<T: Serialize + ?Sized>(&self, name: &str, value: &T) -> Command<()> {
         let value = check_name(name)
             .map_err(Error::invalid)
-            .and_then(|()| Ok((self.checked_address()?, Forms::of(value)?)));
-        Command::checked(
-            value.map(|(run, value)| value.call(&run, |value| Signal { name: name.to_owned(), value })),
-        )
+            .and_then(|()| Ok((self.checked_address()?, self.forms(value)?)));
+        value.map_or_else(Command::failed, |(run, value)| {
+            value.command(&run, |value| Signal { name: name.to_owned(), value })
+        })
     }
 
     /// Sends a signal exactly once, if the turn of this durable server commits.
@@ -314,7 +314,22 @@ impl<I, O> Run<I, O> {
         value: &T,
         form: Form,
     ) -> Result<(DurableAddr<Server>, Payload), Error> {
-        Ok((self.checked_address()?, Payload::in_form(value, form)?))
+        Ok((self.checked_address()?, self.encode(value, form)?))
+    }
+
+    /// A node that has declared the kind reads the value back.
+    fn encode<T: Serialize + ?Sized>(&self, value: &T, form: Form) -> Result<Payload, Error> {
+        match self.kind.store.resource::<Arc<Definition>>(&[KIND_PREFIX, &self.kind.name].concat()) {
+            Some(definition) => definition.encode(value, form),
+            None => Payload::in_form(value, form),
+        }
+    }
+
+    fn forms<T: Serialize + ?Sized>(&self, value: &T) -> Result<Forms, Error> {
+        let newest = self.encode(value, Form::Readable)?;
+        // A value that the compact form would change keeps the readable one, as the result of a step does.
+        let compact = (newest.form() == Form::Readable).then(|| self.encode(value, Form::Compact).ok());
+        Ok(Forms { unmarked: newest.without_marks(value), newest, compact: compact.flatten() })
     }
 
     pub(crate) fn checked_signal<T: Serialize + ?Sized>(
@@ -333,13 +348,19 @@ pub(crate) struct Forms {
     newest: Payload,
     /// If it is another.
     compact: Option<Payload>,
+    /// The newest without its marks, if it has any.
+    unmarked: Option<Payload>,
 }
 
 impl Forms {
-    fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, Error> {
-        let newest = Payload::in_form(value, Form::Readable)?;
-        let compact = (newest.form() == Form::Readable).then(|| Payload::of(value)).transpose()?;
-        Ok(Self { newest, compact })
+    fn command<M, T>(&self, run: &DurableAddr<Server>, message: impl Fn(Payload) -> M) -> Command<T>
+    where
+        Server: HandleCall<M>,
+        M: Request<Reply = Result<T, Error>> + Wire,
+        T: Serialize + DeserializeOwned,
+    {
+        let unmarked = self.unmarked.clone().map(|value| run.call(message(value)));
+        Command { unmarked, ..Command::of(self.call(run, message)) }
     }
 
     fn call<M>(&self, run: &DurableAddr<Server>, message: impl Fn(Payload) -> M) -> DurableCall<M::Reply>
@@ -362,6 +383,8 @@ pub struct Command<T> {
     call: Result<DurableCall<Result<T, Error>>, Error>,
     /// It is sent in place of `call`, unless the leader's release lacks it.
     newer: Option<Newer<T>>,
+    /// As release 0.1.4 would have sent `call`. Its receipt may be under the same idempotency key.
+    unmarked: Option<DurableCall<Result<T, Error>>>,
 }
 
 /// A call, and how its reply is read.
@@ -373,13 +396,18 @@ impl<T> Command<T> {
     }
 
     fn checked(call: Result<DurableCall<Result<T, Error>>, Error>) -> Self {
-        Self { call, newer: None }
+        Self { call, newer: None, unmarked: None }
+    }
+
+    fn failed(error: Error) -> Self {
+        Self::checked(Err(error))
     }
 
     /// As [`DurableCall::timeout`].
     pub fn timeout(self, timeout: Duration) -> Self {
         let newer = self.newer.map(|(call, read)| (call.timeout(timeout), read));
-        Self { call: self.call.map(|call| call.timeout(timeout)), newer }
+        let unmarked = self.unmarked.map(|call| call.timeout(timeout));
+        Self { call: self.call.map(|call| call.timeout(timeout)), newer, unmarked }
     }
 
     /// As [`DurableCall::idempotency_key`], for a signal that its sender may repeat.
@@ -389,7 +417,8 @@ impl<T> Command<T> {
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         let key = key.into();
         let newer = self.newer.map(|(call, read)| (call.idempotency_key(&key), read));
-        Self { call: self.call.map(|call| call.idempotency_key(key)), newer }
+        let unmarked = self.unmarked.map(|call| call.idempotency_key(&key));
+        Self { call: self.call.map(|call| call.idempotency_key(key)), newer, unmarked }
     }
 }
 
@@ -400,6 +429,7 @@ impl<T: 'static> IntoFuture for Command<T> {
     fn into_future(self) -> Self::IntoFuture {
         let call = self.call.map(IntoFuture::into_future);
         let newer = self.newer.map(|(call, read)| (call.into_future(), read));
+        let unmarked = self.unmarked.map(IntoFuture::into_future);
         Box::pin(async move {
             if let Some((newer, read)) = newer {
                 match newer.await {
@@ -408,7 +438,11 @@ impl<T: 'static> IntoFuture for Command<T> {
                     reply => return read(&reply??),
                 }
             }
-            call?.await?
+            let unmarked = match (call?.await, unmarked) {
+                (Err(durable::Error::IdempotencyKeyReused), Some(unmarked)) => unmarked,
+                (reply, _) => return reply?,
+            };
+            unmarked.await?
         })
     }
 }

@@ -10,6 +10,7 @@ use genserver::cbor::Form;
 use genserver::{Resources, System};
 use netkernel::BoxFuture;
 use netkernel::statistics::Subject;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::execution::Execution;
@@ -22,6 +23,7 @@ use crate::execution::wave::Wave;
 use crate::format::error::Error;
 use crate::format::journal::check_name;
 use crate::format::payload::{Payload, Recorded};
+use crate::format::readers::Readers;
 use crate::format::ticket::Place;
 use crate::format::timetable::Overlap;
 use crate::format::wire::{CheckFields, KIND_PREFIX, Signal};
@@ -56,6 +58,7 @@ impl Check {
 
 /// The functions that need the type of the input.
 pub(crate) struct InputType {
+    pub(crate) fits: fn(&Payload, &System) -> Result<(), Error>,
     /// An input as its type writes it.
     pub(crate) canonical: fn(&Payload, &System) -> Result<Payload, Error>,
     pub(crate) replacing: fn(&Payload, &Payload, Form, &System) -> Result<Payload, Error>,
@@ -68,6 +71,7 @@ pub(crate) struct Definition {
     pub(crate) function: Function,
     pub(crate) input: InputType,
     pub(crate) signals: BTreeMap<String, Check>,
+    pub(crate) readers: Readers,
     pub(crate) retry: Retry,
     pub(crate) step_timeout: Duration,
     pub(crate) steps: Slots,
@@ -96,6 +100,11 @@ impl Definition {
     /// The run of this kind with a key.
     pub(crate) fn run<S>(&self, key: &str) -> DurableAddr<S> {
         self.store.kind(&[KIND_PREFIX, &self.name].concat()).key(key)
+    }
+
+    /// Encodes a value, and reads it back if the kind knows its type.
+    pub(crate) fn encode<T: Serialize + ?Sized>(&self, value: &T, form: Form) -> Result<Payload, Error> {
+        self.store.system().scope(|| self.readers.encode(value, form))
     }
 
     /// Where a run with this input waits, if the kind has a queue.
@@ -154,8 +163,10 @@ impl Definition {
             .is_some_and(|once| once != *input && read().is_some_and(|again| again.digest() != once.digest()))
     }
 
-    fn digest(&self, input: &Payload) -> u64 {
-        (self.input.canonical)(input, self.store.system()).as_ref().unwrap_or(input).digest()
+    fn digest(&self, input: &Payload) -> (u64, Vec<u128>) {
+        let canonical = (self.input.canonical)(input, self.store.system());
+        let input = canonical.as_ref().unwrap_or(input);
+        (input.digest(), input.long_integers())
     }
 
     /// Counts a warning of a replay. One cause often has thousands of runs, so each text is logged once.

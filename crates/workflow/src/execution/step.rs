@@ -13,7 +13,6 @@ use crate::execution::handover::{Piece, Record};
 use crate::execution::report::Report;
 use crate::format::failure::Failure;
 use crate::format::journal::Id;
-use crate::format::payload::Payload;
 
 /// One attempt of a [step](crate::Workflow::step).
 pub struct Step {
@@ -65,12 +64,15 @@ impl Step {
     ///
     /// A permanent failure if the value is over 256 KiB, or cannot be encoded.
     pub async fn emit<T: Serialize + Sync + ?Sized>(&self, value: &T) -> Result<(), Failure> {
-        self.append(Some(Payload::in_form(value, self.execution.form).map_err(Failure::permanent)?)).await
+        let value = self.execution.definition.encode(value, self.execution.form);
+        self.append(Some(value.map_err(Failure::permanent)?)).await
     }
 
     /// Returns when this run's server or its successor has committed the piece.
     pub(crate) async fn append(&self, piece: Piece) -> Result<(), Failure> {
-        let value = piece.as_ref().map(|value| value.decode().map(|decoded| (decoded, value.len())));
+        let value = piece
+            .as_ref()
+            .map(|value| durable::Value::copy_of(value.as_bytes()).map(|decoded| (decoded, value.len())));
         let value = value.transpose().map_err(Failure::permanent)?;
         let (sender, turn) = oneshot::channel();
         let number = {

@@ -14,6 +14,7 @@ pub(crate) mod path;
 pub(crate) mod payload;
 pub(crate) mod pending;
 pub(crate) mod policy;
+pub(crate) mod readers;
 pub(crate) mod rewind;
 pub(crate) mod summary;
 pub(crate) mod target;

@@ -5,6 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use durable::Value;
 use genserver::System;
+use genserver::cbor::exact_json::{self, Narrowing};
 use genserver::cbor::{self, Form};
 use netkernel::input::quote::shortened;
 use serde::de::DeserializeOwned;
@@ -52,10 +53,14 @@ impl Payload {
         system: &System,
     ) -> Result<Self, Error> {
         let write = |form| system.scope(|| durable::write_value(value, form));
-        // What no form gives back is recorded too. Its step has had its effect, and a deploy can repair the type.
+        // What its type rejects is recorded too. Its step has had its effect, and a deploy can repair the type.
         let payload = match write(form).or_else(|_| write(Form::Readable)).map(Self) {
             Ok(payload) => payload,
-            Err(_) => Self::in_form(value, form).or_else(|_| Self::unlimited(value, form))?,
+            Err(_) => {
+                let payload = Self::in_form(value, form).or_else(|_| Self::unlimited(value, form))?;
+                system.scope(|| cbor::check_variants_in(value, &payload.0)).map_err(Error::invalid)?;
+                payload
+            }
         };
         match payload.len() {
             bytes if bytes > bytes_max => Err(Error::TooLarge { bytes, max: bytes_max }),
@@ -77,7 +82,17 @@ impl Payload {
     }
 
     pub(crate) fn unlimited<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Self, Error> {
-        cbor::encode_sorted(value, form).map(|bytes| Self(bytes.into())).map_err(Error::invalid)
+        cbor::encode_unread(value, form).map(|bytes| Self(bytes.into())).map_err(Error::invalid)
+    }
+
+    /// As release 0.1.4 has written `value`, if that differs from this encoding of it.
+    pub(crate) fn without_marks<T: Serialize + ?Sized>(&self, value: &T) -> Option<Self> {
+        let plain = cbor::encode_sorted(value, self.form()).ok()?;
+        (plain.len() != self.len()).then(|| Self(plain.into()))
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
     }
 
     pub(crate) fn form(&self) -> Form {
@@ -89,10 +104,22 @@ impl Payload {
         &self,
         system: &System,
     ) -> Option<String> {
-        cbor::unknown_field(&self.to_string(), &|json| {
-            let value: T = Self::of(&Value::parse_exact(json).ok()?).ok()?.decode_in(system).ok()?;
-            Some(Self::unlimited(&value, Form::Readable).ok()?.to_string())
-        })
+        cbor::unknown_field(&self.to_string(), &|json| Self::rewritten::<T>(json, system))
+    }
+
+    /// Fails unless it is a `T` with all its digits.
+    pub(crate) fn check_exact<T: Serialize + DeserializeOwned>(&self, system: &System) -> Result<(), Error> {
+        if Self::unlimited(&self.decode_in::<T>(system)?, self.form())? == *self {
+            return Ok(());
+        }
+        let rewrite = |json: &str| Self::rewritten::<T>(json, system);
+        exact_json::check(&self.to_string(), Narrowing::Rejected, &rewrite)
+            .map_err(|reason| Error::Unreadable { reason })
+    }
+
+    fn rewritten<T: Serialize + DeserializeOwned>(json: &str, system: &System) -> Option<String> {
+        let value: T = Self::of(&Value::parse_exact(json).ok()?).ok()?.decode_in(system).ok()?;
+        Some(Self::unlimited(&value, Form::Readable).ok()?.to_string())
     }
 
     /// Like [`field_unknown_to`](Self::field_unknown_to) without `Serialize`, so it misses flattened and tagged parts.
@@ -165,6 +192,17 @@ impl Payload {
             }
         }
         matches!([self, whole].map(|payload| serde_json::from_str(&payload.to_string())), [Ok(part), Ok(whole)] if is_part(&part, &whole))
+    }
+
+    /// Its integers of more than 63 bits, in order. A [`digest`](Self::digest) may round them, and cannot change because it is stored.
+    pub(crate) fn long_integers(&self) -> Vec<u128> {
+        let text = self.to_string();
+        let integers = text
+            .split(|letter: char| !letter.is_ascii_digit())
+            .filter_map(|digits| digits.parse::<u128>().ok());
+        let mut long = Vec::from_iter(integers.filter(|integer| i64::try_from(*integer).is_err()));
+        long.sort_unstable();
+        long
     }
 
     /// The same for equal values, whatever the order of their fields and map entries.

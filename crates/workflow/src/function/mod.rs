@@ -347,7 +347,8 @@ impl Workflow {
     pub async fn restart<I: Serialize + Sync, T>(&self, input: &I) -> T {
         let Execution { definition, form, .. } = &*self.execution;
         let old = self.execution.lock().replay.input().expect("a function has its input");
-        let input = Payload::in_form(input, *form)
+        let input = definition
+            .encode(input, *form)
             .and_then(|input| (definition.input.replacing)(&input, &old, *form, definition.store.system()));
         let input = self.or_pause(input, || "it cannot restart with that input".to_owned()).await;
         if locked(&self.execution.scope).is_in_saga() {

@@ -160,7 +160,7 @@ impl Workflow {
             self.execution.lock().replay.trace.fail_function(&failure);
             failure.recorded()
         };
-        let output = Payload::in_form(&running.await.map_err(fail)?, self.execution.form);
+        let output = self.execution.definition.encode(&running.await.map_err(fail)?, self.execution.form);
         Ok(self.or_pause(output, || "its result cannot be recorded".to_owned()).await)
     }
 }

@@ -1,0 +1,197 @@
+//! An untagged enum is stored as the variant that it is, or its turn fails.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use durable::macros::Wire;
+use durable::names::EventStream;
+use durable::{DurableAddr, DurableCx, Kind, Map, Store, Stream};
+use genserver::Cx;
+use genserver::cbor::{self, Form};
+use rust_decimal::Decimal;
+use serde::{Deserialize, Serialize};
+use sim::SECOND;
+use uuid::Uuid;
+
+use super::builds::{Build, on_build};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Wire)]
+#[serde(untagged)]
+enum Item {
+    Name(String),
+    Id(Uuid),
+    Price(Decimal),
+    File { body: Body },
+    Line { x: u8 },
+    Plane { x: u8, y: u8 },
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Body {
+    Text(String),
+    Binary(Bytes),
+}
+
+fn samples() -> [Item; 6] {
+    [
+        Item::Name(Uuid::max().to_string()),
+        Item::File { body: Body::Binary(Bytes::from_static(b"abc")) },
+        Item::Id(Uuid::max()),
+        // Its bytes are valid text too.
+        Item::Id(Uuid::from_u128(7)),
+        Item::Price(Decimal::TEN),
+        Item::Plane { x: 1, y: 2 },
+    ]
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+enum Place {
+    State,
+    Row,
+    Register,
+    Event,
+    Message,
+    Reminder,
+}
+
+const ITEMS: EventStream<Item> = EventStream::named("items");
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Desk {
+    item: Option<Item>,
+    rows: Map<u8, Item>,
+}
+
+#[durable::macros::server]
+impl Desk {
+    async fn put(&mut self, place: Place, sample: usize, own: DurableAddr<Desk>, cx: &mut Cx<Self>) {
+        let item = samples()[sample].clone();
+        match place {
+            Place::State => self.item = Some(item),
+            Place::Row => drop(self.rows.insert(0, item).await),
+            Place::Register => cx.set_register("items", &sample.to_string(), &item),
+            Place::Event => ITEMS.emit(cx, &item),
+            Place::Message => cx.send(&own, DeskTake { item }),
+            Place::Reminder => cx.remind("take", SECOND, DeskTake { item }),
+        }
+    }
+
+    #[cast]
+    async fn take(&mut self, item: Item) {
+        self.item = Some(item);
+    }
+
+    async fn find(&mut self, sample: usize) -> Item {
+        self.item = Some(samples()[0].clone());
+        samples()[sample].clone()
+    }
+
+    async fn has(&self, sample: usize) -> bool {
+        self.rows.get(&0).await.or(self.item.clone()) == Some(samples()[sample].clone())
+    }
+}
+
+fn program() -> Build {
+    Arc::new(|app| {
+        app.stream("items", Stream::<Item>::new())?;
+        Ok(app.spawn("desks", Kind::<Desk>::default()).map(drop)?)
+    })
+}
+
+/// The first `accepted` samples arrive, and the others are rejected.
+fn keeps_or_rejects(place: Place, accepted: usize) {
+    on_build(1, program(), move |site| async move {
+        let desk = |store: &Store, sample: usize| store.kind::<Desk>("desks").key(sample.to_string());
+        for sample in 0..samples().len() {
+            let put =
+                async move |store: Store| desk(&store, sample).put(place, sample, desk(&store, sample)).await;
+            match site.with(put).await {
+                Ok(()) => assert!(sample < accepted, "{place:?} {sample}"),
+                Err(error) => {
+                    let error = error.to_string();
+                    assert!(
+                        sample >= accepted && error.contains("narrower variant"),
+                        "{place:?} {sample}: {error}"
+                    );
+                }
+            }
+        }
+        site.world.run_for(2 * SECOND).await;
+        site.restart().await;
+        site.with(async move |store| {
+            let mut events = store.events::<Item>("items");
+            let mut missing = samples()[..accepted].to_vec();
+            for sample in 0..accepted {
+                let read = match place {
+                    Place::Event => Some(events.next().await.unwrap().value),
+                    Place::Register => {
+                        store.registers::<Item>("items").get(&sample.to_string()).await.unwrap().into_value()
+                    }
+                    _ => desk(&store, sample).has(sample).await.unwrap().then(|| samples()[sample].clone()),
+                };
+                missing.retain(|item| Some(item) != read.as_ref());
+            }
+            assert_eq!(missing, [], "{place:?}");
+        })
+        .await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_state_row_or_event_takes_the_form_that_keeps_its_variant() {
+    for place in [Place::State, Place::Row, Place::Event] {
+        keeps_or_rejects(place, 3);
+    }
+}
+
+#[test]
+fn a_register_message_or_reminder_keeps_its_variant_or_is_rejected() {
+    for place in [Place::Register, Place::Message, Place::Reminder] {
+        keeps_or_rejects(place, 2);
+    }
+}
+
+#[test]
+fn an_argument_or_reply_that_would_be_another_variant_changes_nothing() {
+    on_build(1, program(), async |site| {
+        site.with(async |store| {
+            let desk = store.kind::<Desk>("desks").key("a");
+            for (sample, item) in samples().into_iter().enumerate().skip(2) {
+                for error in [desk.take(item).await.unwrap_err(), desk.find(sample).await.unwrap_err()] {
+                    assert!(error.to_string().contains("narrower variant"), "{error}");
+                }
+            }
+            assert!(!desk.has(0).await.unwrap());
+            assert_eq!(desk.find(1).await.unwrap(), samples()[1]);
+        })
+        .await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_marked_text_is_rejected_only_by_a_string_that_precedes_its_variant() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Ordered {
+        Id(Uuid),
+        Price(Decimal),
+        Name(String),
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Text {
+        Any(String),
+    }
+    for value in [Ordered::Id(Uuid::from_u128(7)), Ordered::Price(Decimal::TEN)] {
+        let marked = cbor::encode_unread(&value, Form::Readable).unwrap();
+        assert_eq!(cbor::decode::<Ordered>(&marked).unwrap().0, value);
+        assert!(cbor::decode::<Text>(&marked).is_ok() && cbor::decode::<String>(&marked).is_ok());
+        assert!(cbor::decode::<Item>(&marked).unwrap_err().is_other_variant());
+    }
+    let plain =
+        (Uuid::max(), vec![Some(Decimal::TEN)], vec![Uuid::nil()], Ordered::Name(Uuid::max().to_string()));
+    assert_eq!(cbor::encode_unread(&plain, Form::Readable), cbor::encode_as(&plain, Form::Readable));
+}

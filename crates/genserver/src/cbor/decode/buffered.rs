@@ -1,0 +1,174 @@
+//! Keeps a `String` variant from taking bytes, or a [marked](crate::cbor::marks) text.
+//!
+//! serde copies an untagged enum into a buffer, and tries its variants on that without the decoder. But each variant that fails builds
+//! one of our errors. So a trial with a stand-in, which no string accepts, shows whether a string comes first.
+
+use std::any::type_name;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use cbor4ii::core::types::Bytes;
+use serde::de::value::SeqDeserializer;
+use serde::de::{Unexpected, Visitor};
+
+use super::{BYTES, Decoder, F32, F64, NEGATIVE, TEXT, UNSIGNED};
+use crate::cbor::{Error, marks};
+
+/// What the buffer gets in place of the stored items.
+#[derive(Clone, Default)]
+pub(super) struct StandIns {
+    bytes: ForBytes,
+    text: Option<(String, ForText)>,
+}
+
+/// For the bytes that are valid UTF-8.
+#[derive(Clone, Default)]
+enum ForBytes {
+    #[default]
+    Themselves,
+    Spoiled,
+    /// As in JSON, for those that are in this set when they are spoiled.
+    Lists(BTreeSet<Vec<u8>>),
+}
+
+#[derive(Clone, Copy)]
+enum ForText {
+    Binary,
+    Nonsense,
+}
+
+/// The errors that were built during a trial.
+#[derive(Default)]
+struct Refusals {
+    count: usize,
+    /// The bytes that a string would have taken if they were UTF-8.
+    by_strings: BTreeSet<Vec<u8>>,
+    /// A further variant was tried with [`BINARY`], after a string.
+    has_later_variant: bool,
+}
+
+type Read<'de, T> = (Result<T, Error>, Decoder<'de>);
+
+/// Repeats the `first` reading of a value if it has given bytes to a string, and fails if a string has taken a marked text.
+#[cold]
+pub(super) fn settle<'de, T>(
+    first: Read<'de, T>,
+    attempt: &dyn Fn(StandIns) -> Read<'de, T>,
+) -> Result<(T, Decoder<'de>), Error> {
+    let (mut value, mut decoder) = first;
+    let trial = |stand_ins| watch(&|stand_ins| attempt(stand_ins).0.is_ok(), stand_ins);
+    let mut bytes = ForBytes::Themselves;
+    if decoder.has_bytes_like_text {
+        let (fits, refusals) = trial(StandIns { bytes: ForBytes::Spoiled, text: None });
+        if fits && !refusals.by_strings.is_empty() {
+            bytes = ForBytes::Lists(refusals.by_strings);
+            (value, decoder) = attempt(StandIns { bytes: bytes.clone(), text: None });
+        }
+    }
+    let is_taken = |text: &String| {
+        let with = |stand_in: Option<ForText>| {
+            trial(StandIns { bytes: bytes.clone(), text: stand_in.map(|stand_in| (text.clone(), stand_in)) })
+        };
+        let (fits, refusals) = with(Some(ForText::Binary));
+        if !refusals.by_strings.contains(BINARY) || !(fits || refusals.has_later_variant) {
+            return false;
+        }
+        // A variant that parses the text may come before the string, or may read a `String` itself.
+        let (fits, refusals) = with(Some(ForText::Nonsense));
+        fits && refusals.count == with(None).1.count
+    };
+    match value {
+        Ok(value) if !decoder.ignored.marked.iter().take(MARKED_MAX).any(is_taken) => Ok((value, decoder)),
+        _ => Err(Error::other_variant(type_name::<T>())),
+    }
+}
+
+impl<'de> Decoder<'de> {
+    /// Reads an item into serde's buffer.
+    pub(super) fn buffer<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        self.ignored.may_differ = true;
+        match (self.major(), self.rest.first().copied()) {
+            (Some(BYTES), _) => self.buffer_bytes(visitor),
+            (Some(TEXT), Some(marks::HEAD)) => match (self.marked_text()?, &self.stand_ins.text) {
+                (text, Some((tried, ForText::Binary))) if text == tried => visitor.visit_bytes(BINARY),
+                (text, Some((tried, ForText::Nonsense))) if text == tried => visitor.visit_str("?"),
+                (text, _) => visitor.visit_borrowed_str(text),
+            },
+            (Some(UNSIGNED | NEGATIVE), _) | (_, Some(F32 | F64)) => {
+                let start = self.rest;
+                let number = self.number()?;
+                if !number.is_small() {
+                    self.ignored.buffered_numbers.insert(number);
+                }
+                self.rest = start;
+                self.untyped(visitor)
+            }
+            _ => self.untyped(visitor),
+        }
+    }
+
+    fn buffer_bytes<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        let bytes = self.item::<Bytes<&[u8]>>("bytes")?.0;
+        if str::from_utf8(bytes).is_err() {
+            return visitor.visit_borrowed_bytes(bytes);
+        }
+        self.has_bytes_like_text = true;
+        // The length stays, because an id checks it.
+        let spoiled = || [&[0xFF], bytes.get(1..).unwrap_or_default()].concat();
+        match &self.stand_ins.bytes {
+            ForBytes::Spoiled => visitor.visit_byte_buf(spoiled()),
+            ForBytes::Lists(taken) if taken.contains(&spoiled()) => {
+                visitor.visit_seq(SeqDeserializer::new(bytes.iter().copied()))
+            }
+            _ => visitor.visit_borrowed_bytes(bytes),
+        }
+    }
+}
+
+/// serde has no other way than its name to say that a type is its buffer.
+#[inline]
+pub(super) fn is_buffer<T>() -> bool {
+    let name = type_name::<T>();
+    name.starts_with("serde") && name.trim_end_matches("<'_>").ends_with("Content")
+}
+
+/// Notes that a type has rejected an item.
+pub(in crate::cbor) fn note_error() {
+    note(|refusals| refusals.count += 1);
+}
+
+/// Notes which item that was. A string rejects bytes for their value, and most other types for their type.
+pub(in crate::cbor) fn note_unexpected(item: Unexpected<'_>, is_for_value: bool) {
+    let Unexpected::Bytes(bytes) = item else { return };
+    note(|refusals| {
+        refusals.has_later_variant |= bytes == BINARY && refusals.by_strings.contains(BINARY);
+        if is_for_value {
+            refusals.by_strings.insert(bytes.to_vec());
+        }
+    });
+}
+
+fn note(change: impl FnOnce(&mut Refusals)) {
+    // A thread that is ending has no trial.
+    let _ended = REFUSALS.try_with(|refusals| refusals.borrow_mut().as_mut().map(change));
+}
+
+fn watch(fits: &dyn Fn(StandIns) -> bool, stand_ins: StandIns) -> (bool, Refusals) {
+    struct Outer(Option<Refusals>);
+    impl Drop for Outer {
+        fn drop(&mut self) {
+            REFUSALS.set(self.0.take());
+        }
+    }
+    let _outer = Outer(REFUSALS.replace(Some(Refusals::default())));
+    (fits(stand_ins), REFUSALS.take().unwrap_or_default())
+}
+
+thread_local! {
+    static REFUSALS: RefCell<Option<Refusals>> = const { RefCell::new(None) };
+}
+
+/// A UUID accepts it.
+const BINARY: &[u8] = &[0xFE; 16];
+/// Each takes up to three trials. A writer marks one text for each variant of its types.
+const MARKED_MAX: usize = 64;

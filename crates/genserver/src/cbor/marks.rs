@@ -1,0 +1,69 @@
+//! Marks a text that is no string, such as an id, for a writer that cannot read its value back.
+//!
+//! The mark is a length of eight bytes. CBOR allows that, so any release reads the same text. This one also checks that an
+//! untagged enum does not take it for a `String`. That depends only on the types, so one text of each is marked.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use serde::{Serialize, Serializer};
+
+/// Writes one of the [marked texts](super::Ignored::marked) with its mark, for a copy that lacks the type.
+#[derive(Debug, Clone, Copy)]
+pub struct Marked<'a>(pub &'a str);
+
+impl Serialize for Marked<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_newtype_struct(MARKED, self.0)
+    }
+}
+
+/// A first encoding chooses the texts, and a second one marks them.
+#[derive(Default)]
+pub(super) struct Marks {
+    /// The type that is being written, if it may be an untagged enum with a `String`.
+    holder: Option<&'static str>,
+    /// By holder and source. The least one does not depend on the order of a hash map.
+    least: BTreeMap<(&'static str, &'static str), String>,
+}
+
+impl Marks {
+    pub(super) fn enter<T: ?Sized>(&mut self, value: &T) {
+        let name = std::any::type_name::<T>();
+        let has_room =
+            size_of_val(value) >= size_of::<String>() || name.starts_with('&') || name.starts_with("alloc::");
+        self.holder = has_room.then_some(name);
+    }
+
+    /// Whether to mark a text. `source` is the file or the type that writes it. `has_asked` is whether that has asked for the form.
+    pub(super) fn choose(&mut self, text: &str, source: &'static str, has_asked: bool) -> bool {
+        let Some(holder) = self.holder else { return false };
+        let is_parsed =
+            (has_asked && is_id_or_address(text)) || SOURCES.iter().any(|known| source.contains(known));
+        if !is_parsed || LIBRARIES.iter().any(|library| holder.trim_start_matches('&').starts_with(library)) {
+            return false;
+        }
+        let least = self.least.entry((holder, source)).or_insert_with(|| text.to_owned());
+        if text < least.as_str() {
+            text.clone_into(least);
+        }
+        least == text
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.least.is_empty()
+    }
+}
+
+fn is_id_or_address(text: &str) -> bool {
+    let is_uuid = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    is_uuid || text.parse::<IpAddr>().is_ok() || text.parse::<SocketAddr>().is_ok()
+}
+
+/// The first byte of a marked text.
+pub(super) const HEAD: u8 = 0x7B;
+pub(super) const MARKED: &str = "$genserver::cbor::Marked";
+/// These write a text in both forms. An unknown type gets no mark, because it may be a string.
+const SOURCES: [&str; 3] = ["rust_decimal-", "chrono::", "jiff::"];
+/// Their types are no untagged enums.
+const LIBRARIES: [&str; 5] = ["uuid::", "core::net::", "rust_decimal::", "chrono::", "jiff::"];
