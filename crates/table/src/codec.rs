@@ -6,6 +6,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use genserver::cbor::{self, Form};
+use genserver::signature::Signature;
 use genserver::{System, Wire};
 use serde::de::{Error as _, IgnoredAny};
 use serde::ser::Error as _;
@@ -13,6 +15,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use thiserror::Error;
+
+use crate::proto::VALUE_BYTES_MAX;
 
 /// Encodes and decodes the values of a table. The encoding begins with the version of the type.
 pub(crate) struct Codec<T> {
@@ -28,15 +32,31 @@ pub(crate) type Reader<T> = fn(&System, &[u8]) -> Result<T, String>;
 
 /// A reader of values of an earlier type.
 pub(crate) fn upgrading<Old: Wire + Into<T>, T>(system: &System, value: &[u8]) -> Result<T, String> {
-    system.decode::<Old>(value).map(Into::into).map_err(|error| error.to_string())
+    // Only a signed value is searched for the unknown fields of its flattened and tagged parts.
+    let signature = cbor::in_body(value).map_or_else(Signature::default, |_| Signature::of_type::<Old>());
+    system
+        .decode_signed::<Old>(value, &signature)
+        .map(Into::into)
+        .map_err(|mismatch| format!("it does not fit `{}`: {}", mismatch.expected, mismatch.reason))
+}
+
+/// A value with its field names, so that a changed type never misreads it. `None` if it has to stay as it is in `plain`.
+fn named<T: Wire>(system: &System, value: &T, plain: &[u8]) -> Option<Bytes> {
+    if is_fixed::<T>() || cbor::in_body(plain).is_some() || plain.len() > NAMED_BYTES_MAX {
+        return None;
+    }
+    let named = cbor::as_body(&cbor::encode_sorted(value, Form::Readable).ok()?);
+    let reads_back = || Some(system.encode_call(&system.decode::<T>(&named).ok()?).ok()? == plain);
+    (named.len() <= NAMED_BYTES_MAX && reads_back()?).then(|| named.into())
 }
 
 impl<T: Wire> Codec<T> {
-    pub(crate) fn new(system: &System, mut readers: BTreeMap<u16, Reader<T>>) -> Self {
+    pub(crate) fn new(system: &System, mut readers: BTreeMap<u16, Reader<T>>, has_names: bool) -> Self {
         readers.insert(T::VERSION, upgrading::<T, T>);
         let (writing, reading) = (system.clone(), system.clone());
         let write = move |value: &T| {
-            let value = writing.encode(value).map_err(|error| error.to_string())?;
+            let plain = writing.encode(value).map_err(|error| error.to_string())?;
+            let value = has_names.then(|| named(&writing, value, &plain)).flatten().unwrap_or(plain);
             let mut written = postcard::to_allocvec(&T::VERSION).expect("a number");
             written.extend_from_slice(&value);
             Ok(written.into())
@@ -162,6 +182,17 @@ fn compact(json: &str) -> String {
     };
     json.chars().filter(is_kept).collect()
 }
+
+/// Whether the table's tag names the whole type. A program's own `Unit` has the tag of `()`.
+fn is_fixed<T: Wire>() -> bool {
+    match T::TAG {
+        "unit" => size_of::<T>() == 0,
+        tag => ["bool", "i64", "u64", "f64", "string", "bytes", "json"].contains(&tag),
+    }
+}
+
+/// The version before it takes up to three bytes.
+const NAMED_BYTES_MAX: usize = VALUE_BYTES_MAX - 3;
 
 #[cfg(test)]
 mod tests {

@@ -327,7 +327,7 @@ mod tests {
     async fn a_row_that_is_removed_in_part_may_have_changed() {
         let (events, mut inbox) = mpsc::channel(1);
         let system = System::local();
-        let codec = Codec::new(&system, BTreeMap::new());
+        let codec = Codec::new(&system, BTreeMap::new(), true);
         let here = Here(system.node().clone());
         let settings = Settings { tag: "string".to_owned(), copies: 1 };
         let raw =

@@ -20,4 +20,5 @@ mod races;
 mod starting;
 mod stories;
 mod tables;
+mod types;
 mod watching;
