@@ -183,7 +183,7 @@ pub enum Problem {
         /// Whether it lasts until now.
         is_open: bool,
     },
-    /// This process has read the keys of a map or an index in an order that is not that of their values.
+    /// This process has sorted the keys of a map or an index in memory, which fails beyond 10,000 rows.
     UnsortedKeys {
         /// The type of the keys.
         key_type: String,

@@ -18,8 +18,9 @@ use crate::format::backup::{Contents, FORMAT, MAGIC, NEWEST_FORMAT, Record};
 use crate::format::rows::messages::{parse_numbered, received};
 use crate::format::rows::reminders::{Scheduled, parse_scheduled};
 use crate::format::rows::streams::{Head, StoredEvent, parse_event, parse_head};
-use crate::format::rows::turns::parse_state;
+use crate::format::rows::turns::{StoredReceipt, parse_state};
 use crate::format::rows::{self, Expiring, Page, Row};
+use crate::format::signed::SIGNED_VERSION;
 use crate::format::wire::{BackupStep, Message, Operation};
 
 /// A running backup, from [`Caller::backup`](crate::Caller::backup). Write all of its chunks to one file.
@@ -229,14 +230,13 @@ impl Backup {
                 return Ok(None);
             }
             Row::NamedReceipt => {
-                let Expiring { expires_ms, value: receipt } = decode(value)?;
+                let Expiring { expires_ms, value: StoredReceipt { receipt, types, .. } } = decode(value)?;
+                let life_ms = life(expires_ms).unwrap_or(0);
                 let named = rows::parse_keyed(row)
                     .and_then(|(key, name)| Some((key, str::from_utf8(name).ok()?.to_owned())));
-                named.map(|(key, name)| Record::IdempotencyKey {
-                    key,
-                    name,
-                    life_ms: life(expires_ms).unwrap_or(0),
-                    receipt,
+                named.map(|(key, name)| match types.filter(|_| self.format >= SIGNED_VERSION) {
+                    Some(types) => Record::SignedIdempotencyKey { key, name, life_ms, receipt, types },
+                    None => Record::IdempotencyKey { key, name, life_ms, receipt },
                 })
             }
             Row::Item => {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use genserver::signature::{Signature, Signatures};
 use genserver::{Callers, System, Tagged, trace};
 use keyed::Key;
 
@@ -14,9 +15,10 @@ use crate::client::transaction::Refused;
 use crate::client::{self, Client, DeclaredTag};
 use crate::error::Error;
 use crate::format::refusals::Refusals;
+use crate::format::signed;
 use crate::format::wire::{Answered, Part};
 
-pub(super) type Decode<R> = fn(&System, &Bytes) -> Result<R, Error>;
+pub(super) type Decode<R> = fn(&System, &Bytes, &Signature) -> Result<R, Error>;
 
 /// A message to a durable server. Await it.
 ///
@@ -30,8 +32,9 @@ pub(super) type Decode<R> = fn(&System, &Bytes) -> Result<R, Error>;
 pub struct DurableCall<R> {
     pub(super) client: Arc<Client>,
     pub(super) message: Result<(Key, Tagged), Error>,
+    pub(super) signatures: Signatures,
     /// What is sent in its place below version 3 of the store.
-    pub(super) older: Option<Tagged>,
+    pub(super) older: Option<Box<(Tagged, Signatures)>>,
     /// `None` for a cast.
     pub(super) refusals: Option<fn() -> Refusals>,
     pub(super) idempotency_key: Option<String>,
@@ -65,7 +68,7 @@ impl<R> DurableCall<R> {
     /// Sends the message of `older` while the store is below version 3, or if that has used the idempotency key.
     #[doc(hidden)]
     pub fn or_below_version_3(mut self, older: Self) -> Self {
-        self.older = older.message.ok().map(|(_, message)| message);
+        self.older = older.message.ok().map(|(_, message)| Box::new((message, older.signatures)));
         self
     }
 
@@ -74,7 +77,12 @@ impl<R> DurableCall<R> {
     #[must_use]
     pub fn prepared(&self) -> Option<PreparedCall> {
         let part = self.part().ok().filter(|part| !part.is_cast)?;
-        Some(PreparedCall { part, declared: self.declared, trace: trace::encode(&trace::capture()).into() })
+        Some(PreparedCall {
+            part,
+            signatures: self.signatures.clone(),
+            declared: self.declared,
+            trace: trace::encode(&trace::capture()).into(),
+        })
     }
 
     /// The reply in the answer to this call, and whether that is a refusal.
@@ -106,7 +114,8 @@ impl<R> DurableCall<R> {
     }
 
     pub(crate) fn decode(&self, system: &System, reply: &Bytes) -> Result<R, Error> {
-        (self.decode)(system, reply)
+        let (signature, reply) = signed::unframe(reply.clone());
+        (self.decode)(system, &reply, &signature)
     }
 }
 
@@ -115,6 +124,7 @@ impl<R> DurableCall<R> {
 #[derive(Debug)]
 pub struct PreparedCall {
     pub(crate) part: Part,
+    pub(crate) signatures: Signatures,
     pub(crate) declared: DeclaredTag,
     pub(crate) trace: Bytes,
 }
@@ -138,8 +148,18 @@ impl<R: 'static> IntoFuture for DurableCall<R> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { client, message, older, refusals, idempotency_key, timeout, callers, declared, decode } =
-            self;
+        let Self {
+            client,
+            message,
+            signatures,
+            older,
+            refusals,
+            idempotency_key,
+            timeout,
+            callers,
+            declared,
+            decode,
+        } = self;
         let deadline = client.deadline(timeout);
         Box::pin(async move {
             // Read here, because only the task that polls the call waits for it.
@@ -147,13 +167,15 @@ impl<R: 'static> IntoFuture for DurableCall<R> {
             let request = client::Request {
                 key,
                 message,
+                signatures,
                 older,
                 is_cast: refusals.is_none(),
                 idempotency_key,
                 callers,
                 declared,
             };
-            decode(&client.system, &client.call(request, deadline).await?)
+            let (signature, reply) = signed::unframe(client.call(request, deadline).await?);
+            decode(&client.system, &reply, &signature)
         })
     }
 }

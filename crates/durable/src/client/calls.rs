@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use genserver::System;
+use genserver::signature::Signatures;
 
 use super::DeclaredTag;
 use crate::client::call::DurableCall;
@@ -41,6 +42,7 @@ pub trait Calls: Send + 'static {
 pub struct Parts {
     pub(super) parts: Vec<Part>,
     pub(super) declared: Vec<DeclaredTag>,
+    pub(super) signatures: Vec<Signatures>,
 }
 
 /// Encoded replies, in the order of their calls.
@@ -57,6 +59,7 @@ impl<R: 'static> Calls for DurableCall<R> {
     fn add_to(&self, parts: &mut Parts) -> Result<(), Error> {
         parts.parts.push(self.part()?);
         parts.declared.push(self.declared);
+        parts.signatures.push(self.signatures.clone());
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::reminders::Scheduled;
 use super::rows::streams::StoredEvent;
-use super::rows::turns::Receipt;
+use super::rows::turns::{CallTypes, Receipt};
 
 pub(crate) const MAGIC: &[u8] = b"clusterluck durable backup\n";
 
@@ -21,7 +21,7 @@ pub(crate) const MAGIC: &[u8] = b"clusterluck durable backup\n";
 pub(crate) const FORMAT: u32 = 1;
 
 /// A backup's format is the version of its store. Format 2 adds values with field names, and the records after `End`. Formats 3 and 4
-/// have the same records, with runs of workflows that the release before would misread.
+/// have runs of workflows that the release before would misread, and format 4 has signatures.
 pub(crate) const NEWEST_FORMAT: u32 = shards::STORE_VERSION;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,6 +74,14 @@ pub(crate) enum Record {
         stream: String,
         event: StoredEvent,
     },
+    /// An `IdempotencyKey` with the types of its call.
+    SignedIdempotencyKey {
+        key: Key,
+        name: String,
+        life_ms: u64,
+        receipt: Receipt,
+        types: CallTypes,
+    },
 }
 
 /// The contents of a backup.
@@ -103,6 +111,7 @@ impl Contents {
             Record::Element { .. } => self.rows += 1,
             Record::Event { .. } => self.events += 1,
             Record::IdempotencyKey { .. }
+            | Record::SignedIdempotencyKey { .. }
             | Record::End { .. }
             | Record::Garbage { .. }
             | Record::Stream { .. } => {}

@@ -6,4 +6,5 @@ pub(crate) mod encoding;
 pub(crate) mod refusals;
 pub(crate) mod registers;
 pub(crate) mod rows;
+pub(crate) mod signed;
 pub(crate) mod wire;

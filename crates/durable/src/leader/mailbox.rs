@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use genserver::Callers;
+use genserver::signature::Signatures;
 use keyed::Key;
 use netkernel::Responder;
 use netkernel::host::{self, Limit};
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 use super::{LEADER_CHANGED, Leader};
 use crate::error::Error;
 use crate::format::rows::turns::SlotCall;
+use crate::format::signed;
 use crate::format::wire::{self, Call, Delete, Discard, Identity, Ran, Reply, slot_call};
 use crate::status::{Problem, REPORTED_MAX};
 use crate::turns::key;
@@ -61,6 +63,7 @@ struct Mailbox {
 /// A call that waits for its turn.
 pub(crate) struct Job {
     pub(crate) call: Call,
+    pub(crate) signatures: Signatures,
     pub(crate) callers: Callers,
     /// Of a call with an idempotency key.
     pub(crate) in_slot: Option<SlotCall>,
@@ -299,6 +302,7 @@ impl Job {
         Self {
             in_slot: if matches!(call.identity, Identity::Named(_)) { slot_call(trailer) } else { None },
             call,
+            signatures: wire::signatures(trailer).pop().unwrap_or_default(),
             callers: postcard::from_bytes(trailer).unwrap_or_default(),
             responder,
             trace: Trace::current(),
@@ -314,7 +318,7 @@ impl Job {
     }
 
     fn bytes(&self) -> usize {
-        JOB_BYTES + self.call.message.body.len()
+        JOB_BYTES + self.call.message.body.len() + signed::size(&self.signatures)
     }
 }
 

@@ -9,6 +9,7 @@ use shards::Broken;
 use super::Leader;
 use crate::error::Error;
 use crate::format::encoding::READABLE_VERSION;
+use crate::format::signed::SIGNED_VERSION;
 
 impl Leader {
     /// Whether no release that lacks this version can become a replica of this shard.
@@ -26,6 +27,11 @@ impl Leader {
     /// The newest form in which this shard may store values.
     pub(crate) fn form(&self) -> Result<Form, Broken> {
         Ok(if self.has_version(READABLE_VERSION)? { Form::Readable } else { Form::Compact })
+    }
+
+    /// Whether a value without field names is stored with its signature. If the files are broken, nothing commits anyway.
+    pub(crate) fn stores_signatures(&self) -> bool {
+        self.has_version(SIGNED_VERSION).unwrap_or(false)
     }
 
     pub(crate) fn is_version_imminent(&self) -> Result<bool, Broken> {

@@ -3,6 +3,7 @@
 use std::pin::pin;
 
 use bytes::Bytes;
+use genserver::signature::Signatures;
 use genserver::{Callers, trace};
 use keyed::Key;
 use netkernel::host;
@@ -10,9 +11,11 @@ use shards::{Failed, KeyHash, Route, Rule};
 use tokio::time::Instant;
 
 use super::home::{Held, PAUSE_MAX, Transaction};
-use crate::client::Target;
 use crate::client::conclusion::Conclusion;
+use crate::client::{DeclaredTag, Target};
 use crate::error::Error;
+use crate::format::rows::turns::SlotCall;
+use crate::format::signed;
 use crate::format::wire::{Attempt, Call, Identity, Operation, Part, Ran, Reply, TURN_BYTES_MAX};
 use crate::leader::mailbox::{self, Job};
 
@@ -51,7 +54,12 @@ impl Transaction {
             let completed = Conclusion::complete(&self.parts[*at], &replies[..*at]);
             let part = completed.as_ref().unwrap_or(&self.parts[*at]);
             held.entry(shard_of(at)).or_default().push(part.key.clone());
-            let ran = self.run_part((attempt, prepares), part, route_of(at), callers.clone());
+            let ran = self.run_part(
+                (attempt, prepares),
+                (part, &self.signatures[*at]),
+                route_of(at),
+                callers.clone(),
+            );
             let ran = pin!(trace::span(trace::capture(), "lock", part.key.as_str(), ran));
             replies[*at] = match self.leader.node.client.operations.measure("lock", Error::name, ran).await {
                 Ok(Ran::Locked(reply, server)) => {
@@ -63,7 +71,7 @@ impl Transaction {
                 Ok(Ran::Unknown) => return Err(Abort::Unanswered(part.key.clone())),
                 Err(error) => return Err(Abort::Failed(error)),
             };
-            bytes += replies[*at].len();
+            bytes += signed::bare(&replies[*at]).len();
             if bytes > TURN_BYTES_MAX {
                 return Err(Abort::Failed(Error::TooLarge { bytes, max: TURN_BYTES_MAX }));
             }
@@ -74,7 +82,7 @@ impl Transaction {
     async fn run_part(
         &self,
         (attempt, prepares): (Attempt, bool),
-        part: &Part,
+        (part, signatures): (&Part, &Signatures),
         route: Route,
         callers: Callers,
     ) -> Result<Ran, Error> {
@@ -89,6 +97,7 @@ impl Transaction {
             // Not through the router: the lock must be in the memory of this very leader.
             let job = |responder| Job {
                 call: call(false),
+                signatures: signatures.clone(),
                 callers,
                 in_slot: None,
                 responder,
@@ -107,7 +116,10 @@ impl Transaction {
                 Some(Reply::Retry { .. }) | None => return Ok(Ran::Again),
             }
         } else {
-            let operation = |is_retry| (Operation::Call(call(is_retry)), &callers);
+            // The home has checked the declared tags.
+            let trailer =
+                (&callers, Vec::<DeclaredTag>::new(), None::<SlotCall>, std::slice::from_ref(signatures));
+            let operation = |is_retry| (Operation::Call(call(is_retry)), &trailer);
             let router = &leader.node.client.router;
             match trace::capture().run(router.send_to(route, &operation, self.deadline.into_std())).await {
                 Err(Failed { error: Error::Unknown { .. }, .. }) => return Ok(Ran::Unknown),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use genserver::Callers;
+use genserver::signature::Signatures;
 use keyed::Key;
 use netkernel::trace::Trace;
 use netkernel::{Responder, host};
@@ -23,7 +24,8 @@ use crate::client::transaction::lock_order;
 use crate::error::Error;
 use crate::format::rows::Expiring;
 use crate::format::rows::transactions::{decision, parse_decision};
-use crate::format::rows::turns::Receipt;
+use crate::format::rows::turns::StoredReceipt;
+use crate::format::signed;
 use crate::format::wire::{self, Attempt, Decided, Fate, Identity, Operation, Part, Reply, TURN_BYTES_MAX};
 use crate::leader::{Cached, Leader, Release, State};
 use crate::turns::receipts::{Answer, LastCall, RequestId, write_receipt};
@@ -49,6 +51,8 @@ impl Running {
 pub(super) struct Transaction {
     pub(super) leader: Arc<Leader>,
     pub(super) parts: Vec<Part>,
+    /// Of each part.
+    pub(super) signatures: Vec<Signatures>,
     /// The places of the parts, in the order of their locks.
     pub(super) order: Vec<usize>,
     request: RequestId,
@@ -65,9 +69,12 @@ pub(crate) fn begin(
     trailer: &[u8],
     responder: Responder,
 ) {
+    let mut signatures = wire::signatures(trailer);
+    signatures.resize_with(parts.len(), Signatures::default);
     let checked = lock_order(&parts).and_then(|order| {
         let last = &parts[*order.last().expect("it has a call")].key;
-        let request = RequestId::of_transaction(last, identity, &parts).filter(|_| leader.owns(last));
+        let request =
+            RequestId::of_transaction(last, identity, &parts, &signatures).filter(|_| leader.owns(last));
         Ok((request.ok_or_else(|| Error::invalid("the transaction belongs to another shard"))?, order))
     });
     let (request, mut order) = match checked {
@@ -77,8 +84,9 @@ pub(crate) fn begin(
     if !leader.term.keeps(Rule::LockInOrder) {
         order[..parts.len() - 1].sort_unstable();
     }
-    let bytes =
-        TRANSACTION_BYTES + parts.iter().map(|part| PART_BYTES + part.message.body.len()).sum::<usize>();
+    let bytes = TRANSACTION_BYTES
+        + parts.iter().map(|part| PART_BYTES + part.message.body.len()).sum::<usize>()
+        + signatures.iter().map(signed::size).sum::<usize>();
     let (name, running) = ((request.row.clone(), request.call), &mut leader.state().transactions);
     if running.bytes + bytes > RUNNING_BYTES_MAX {
         return Reply::Failed(Error::Overloaded).send(responder);
@@ -92,7 +100,8 @@ pub(crate) fn begin(
     // The caller then learns that nothing was committed, before its own deadline.
     let deadline = Instant::now() + responder.remaining() - (responder.remaining() / 10).min(MARGIN_MAX);
     let callers = postcard::from_bytes(trailer).unwrap_or_default();
-    let transaction = Transaction { leader: Arc::clone(leader), parts, order, request, callers, deadline };
+    let transaction =
+        Transaction { leader: Arc::clone(leader), parts, signatures, order, request, callers, deadline };
     leader.spawn(Trace::current().run(async move {
         transaction.run(responder).await?;
         let running = &mut transaction.leader.state().transactions;
@@ -151,7 +160,7 @@ impl Transaction {
 
     /// The reply, if a receipt forbids the transaction.
     fn replay(&self, cached: &Cached<'_>) -> Result<Option<Result<Bytes, Error>>, Unread> {
-        let receipt = cached.get::<Expiring<Receipt>>(&self.request.row)?;
+        let receipt = cached.get::<Expiring<StoredReceipt>>(&self.request.row)?;
         Ok(receipt
             .filter(|_| self.leader.term.keeps(Rule::Receipts))
             .and_then(|receipt| self.request.replay(receipt.value)))
@@ -224,7 +233,7 @@ impl Transaction {
 fn check(state: &mut State, attempt: u64, own: &[Key], replies: &[Bytes]) -> Result<(), Abort> {
     let turns: Option<usize> = own.iter().map(|key| state.locks.bytes_of(key, attempt)).sum();
     let turns = turns.ok_or_else(|| Abort::Again("a key was freed".to_owned()))?;
-    match turns + replies.iter().map(Bytes::len).sum::<usize>() {
+    match turns + replies.iter().map(|reply| signed::bare(reply).len()).sum::<usize>() {
         0..=TURN_BYTES_MAX => Ok(()),
         bytes => Err(Abort::Failed(Error::TooLarge { bytes, max: TURN_BYTES_MAX })),
     }

@@ -8,7 +8,7 @@ use genserver::cbor::Form;
 use super::commit::Remainder;
 use super::key::{Active, Loaded};
 use super::stored::{After, Change, Codec, NAME_BYTES_MAX};
-use crate::effects::Effect;
+use crate::effects::{Effect, SentType};
 use crate::error::Error;
 use crate::format::encoding::forms;
 use crate::format::rows::reminders::STANDBY_MS;
@@ -85,15 +85,19 @@ impl Active {
             match effect {
                 Effect::Remind(name, mut reminder) => {
                     if let Some(new) = &mut reminder {
-                        server.check_cast(&new.message)?;
-                        let named = namer.name(new.message.clone(), server.transcoder(&new.message))?;
+                        let signature = std::mem::take(&mut new.signature);
+                        server.check_cast(&new.message, &signature)?;
+                        let named =
+                            namer.name(new.message.clone(), server.transcoder(&new.message), signature)?;
                         new.compact = Some(std::mem::replace(&mut new.message, named));
                     }
                     changes.reminders.insert(name, reminder);
                 }
-                Effect::Send(Message { to, message }, transcoder, declared) => {
+                Effect::Send(Message { to, message }, SentType { transcoder, signature, declared }) => {
                     node.check_type(&to, declared).map_err(Error::rolled_back)?;
-                    changes.messages.push(Message { to, message: namer.name(message, transcoder)? });
+                    changes
+                        .messages
+                        .push(Message { to, message: namer.name(message, transcoder, signature)? });
                 }
                 Effect::Unlimited => changes.unlimited.extend(changes.messages.len().checked_sub(1)),
                 Effect::Emit(stream, mut value, compact) => {
@@ -127,7 +131,7 @@ impl Active {
             }
         }
         let of_state = changes.change().map_or_else(|| stored.name_bytes(), |change| change.name_bytes);
-        changes.name_bytes = namer.added_bytes + NAME_BYTES_MAX.min(of_state + readable_bytes);
+        changes.name_bytes = namer.added_bytes() + NAME_BYTES_MAX.min(of_state + readable_bytes);
         let stands_by = changes.reminders.values().flatten().any(|reminder| reminder.due_ms == STANDBY_MS);
         if (changes.adds_rows() || stands_by) && !stored.has_names {
             return Err(self.leader.not_upgraded());

@@ -12,7 +12,7 @@ use shards::rows::Span;
 use super::key::Active;
 use super::receipts::{Answer, LastCall, RequestId, write_receipt};
 use crate::error::Error;
-use crate::format::rows::turns::{Origin, Receipt, named_receipt};
+use crate::format::rows::turns::{Origin, StoredReceipt, named_receipt};
 use crate::format::rows::{self, Expiring};
 
 impl Active {
@@ -30,7 +30,7 @@ impl Active {
         let _may_fail = self.load(false).await?;
         let Origin::Slot(call) = request.origin else { return Ok(None) };
         let in_slot = RequestId::in_slot(call);
-        let receipt = self.leader.get::<Expiring<Receipt>>(&in_slot.row).await?;
+        let receipt = self.leader.get::<Expiring<StoredReceipt>>(&in_slot.row).await?;
         Ok(receipt.and_then(|receipt| in_slot.replay(receipt.value)))
     }
 
@@ -54,16 +54,17 @@ impl Active {
 
     async fn remove_receipt(&mut self, row: Bytes, value: &[u8]) -> Result<(), Broken> {
         let leader = &self.leader;
-        let stored = postcard::take_from_bytes::<Expiring<Receipt>>(value).ok();
-        let (Expiring { expires_ms, value: receipt }, trailer) = leader.term.health.parsed(stored)?;
+        let Expiring { expires_ms, value: StoredReceipt { receipt, origin, types } } =
+            leader.term.health.decode(value)?;
         let mut writes = Vec::from_iter(expires_ms.map(|time_ms| (rows::expiry(time_ms, &row), None)));
         writes.push((row, None));
-        match postcard::from_bytes(trailer).unwrap_or(Origin::Unknown) {
+        match origin.unwrap_or(Origin::Unknown) {
             Origin::Deletion => {}
             Origin::Unknown => leader.submit(&mut leader.state(), writes, []),
             Origin::Slot(call) => {
-                let moved =
-                    Answer { request: RequestId::in_slot(call), responder: None, reply: receipt.reply };
+                let request = RequestId::in_slot(call);
+                let reply = receipt.reply.map(|reply| request.sign(reply, types));
+                let moved = Answer { request, responder: None, reply };
                 let row = &moved.request.row;
                 let (mut state, last) = leader.lock_with(|_, cached| LastCall::read(cached, row)).await?;
                 write_receipt(&state, &moved, last, &mut writes);

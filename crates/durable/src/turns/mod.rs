@@ -1,5 +1,6 @@
 //! The turns of a key: which message is next, how long it may take, and the writes that commit it.
 
+mod arguments;
 mod ask;
 mod changes;
 mod commit;

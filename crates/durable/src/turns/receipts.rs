@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use genserver::signature::Signatures;
 use genserver::{JsonRequest, Tagged};
 use keyed::Key;
 use netkernel::{Executed, Responder};
@@ -15,9 +16,12 @@ use shards::{Unread, encode};
 use crate::client::RETRY_TIME_MAX;
 use crate::error::Error;
 use crate::format::registers::without_names;
-use crate::format::rows::turns::{Origin, Receipt, SlotCall, meaning, named_receipt, slot_receipt};
+use crate::format::rows::turns::{
+    Arguments, CallTypes, Origin, Receipt, SlotCall, StoredReceipt, meaning, named_receipt, slot_receipt,
+};
 use crate::format::rows::{self, Expiring, Write};
-use crate::format::wire::{Call, Identity, Part};
+use crate::format::signed;
+use crate::format::wire::{Call, Decided, Identity, Part};
 use crate::leader::{Cached, State};
 use crate::schedule;
 
@@ -32,6 +36,11 @@ pub(crate) struct RequestId {
     /// Of a message in JSON with an idempotency key.
     pub(super) meaning: Option<Meaning>,
     pub(super) origin: Origin,
+    /// Its caller has sent signatures, and reads signed replies.
+    pub(super) is_signed: bool,
+    pub(super) is_transaction: bool,
+    /// Of a signed call with an idempotency key.
+    pub(super) arguments: Option<Arguments>,
 }
 
 /// Recognises a JSON message however it is written. Two messages are the same if either hash is.
@@ -61,7 +70,7 @@ impl Meaning {
     }
 }
 
-fn hash(value: &impl Serialize) -> u64 {
+pub(super) fn hash(value: &impl Serialize) -> u64 {
     xxhash_rust::xxh3::xxh3_64(&encode(value))
 }
 
@@ -73,14 +82,24 @@ pub(crate) struct Answer {
 }
 
 impl RequestId {
-    pub(super) fn of(call: &Call) -> Self {
+    pub(super) fn of(call: &Call, signatures: &Signatures) -> Self {
         let hashed = || hash(&(without_names(&call.message).as_ref().unwrap_or(&call.message), call.is_cast));
         let request = Self::new(&call.key, &call.identity, hashed);
-        request.expect("the call is no part of a transaction")
+        let request = request.expect("the call is no part of a transaction");
+        let is_signed = signed::is_signed(signatures);
+        let arguments = (is_signed && request.is_named).then(|| {
+            Arguments::new(false).and((&call.key, call.is_cast), &call.message, &signatures.message)
+        });
+        Self { is_signed, arguments, ..request }
     }
 
     /// `last` is its last key. Messages in JSON count as the same however they are written.
-    pub(crate) fn of_transaction(last: &Key, identity: &Identity, parts: &[Part]) -> Option<Self> {
+    pub(crate) fn of_transaction(
+        last: &Key,
+        identity: &Identity,
+        parts: &[Part],
+        signatures: &[Signatures],
+    ) -> Option<Self> {
         let canonical = |part: &Part| {
             let json = part
                 .message
@@ -94,7 +113,14 @@ impl RequestId {
                 None => hash(&part.without_names()),
             }
         };
-        Self::new(last, identity, || hash(&Vec::from_iter(parts.iter().map(canonical))))
+        let request = Self::new(last, identity, || hash(&Vec::from_iter(parts.iter().map(canonical))))?;
+        let is_signed = signatures.iter().any(signed::is_signed);
+        let arguments = (is_signed && request.is_named).then(|| {
+            parts.iter().zip(signatures).fold(Arguments::new(true), |earlier, (part, signatures)| {
+                earlier.and((&part.key, part.is_cast), &part.message, &signatures.message)
+            })
+        });
+        Some(Self { is_signed, is_transaction: true, arguments, ..request })
     }
 
     fn new(key: &Key, identity: &Identity, hash: impl FnOnce() -> u64) -> Option<Self> {
@@ -103,7 +129,17 @@ impl RequestId {
             Identity::Named(name) => (named_receipt(key, name), hash(), true, true),
             Identity::Part { .. } => return None,
         };
-        Some(Self { row, call, is_named, needs_receipt, meaning: None, origin: Origin::Unknown })
+        Some(Self {
+            row,
+            call,
+            is_named,
+            needs_receipt,
+            meaning: None,
+            origin: Origin::Unknown,
+            is_signed: false,
+            is_transaction: false,
+            arguments: None,
+        })
     }
 
     /// A call with an idempotency key, as if it had none.
@@ -116,17 +152,68 @@ impl RequestId {
             needs_receipt: true,
             meaning: None,
             origin: Origin::Unknown,
+            is_signed: false,
+            is_transaction: false,
+            arguments: None,
         }
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.row == other.row && self.call == other.call
+        self.row == other.row && self.repeats(other.call, other.arguments)
+    }
+
+    /// Whether it is the call with this number or hash. Beside 0.1.4 only the bytes of their messages can be compared.
+    fn repeats(&self, call: u64, arguments: Option<Arguments>) -> bool {
+        match self.arguments.zip(arguments) {
+            Some((own, other)) => own.are_same(other, self.call == call),
+            None => self.call == call,
+        }
+    }
+
+    /// A stored reply with its signatures again.
+    pub(super) fn sign(&self, reply: Bytes, types: Option<CallTypes>) -> Bytes {
+        let Some(types) = types else { return reply };
+        let mut signatures = types.replies.into_iter();
+        self.map_replies(reply, |reply| signed::frame(reply, &signatures.next().unwrap_or_default()))
+    }
+
+    /// A reply as it is stored. A caller of any release may repeat an idempotency key, so the signatures are kept apart there.
+    fn to_stored(&self, reply: Result<Bytes, Error>) -> (Result<Bytes, Error>, Option<CallTypes>) {
+        if !self.is_named || !self.is_signed {
+            return (reply, None);
+        }
+        let mut replies = Vec::new();
+        let take_signature = |reply| {
+            let (signature, bare) = signed::unframe(reply);
+            replies.push(signature);
+            bare
+        };
+        let bare = reply.map(|reply| self.map_replies(reply, take_signature));
+        (bare, self.arguments.map(|arguments| CallTypes { arguments, replies }))
+    }
+
+    /// Converts the reply of a call, or each reply of a transaction.
+    fn map_replies(&self, reply: Bytes, mut convert: impl FnMut(Bytes) -> Bytes) -> Bytes {
+        if !self.is_transaction {
+            return convert(reply);
+        }
+        match postcard::from_bytes(&reply) {
+            Ok(Decided::Committed(replies)) => {
+                encode(&Decided::Committed(replies.into_iter().map(convert).collect()))
+            }
+            Ok(Decided::Refused { position, reply }) => {
+                encode(&Decided::Refused { position, reply: convert(reply) })
+            }
+            // Its caller reports that.
+            Err(_) => reply,
+        }
     }
 
     /// The answer to this call, if the receipt in its row forbids a turn.
-    pub(crate) fn replay(&self, receipt: Receipt) -> Option<Result<Bytes, Error>> {
-        if receipt.call == self.call {
-            Some(receipt.reply)
+    pub(crate) fn replay(&self, stored: StoredReceipt) -> Option<Result<Bytes, Error>> {
+        let StoredReceipt { receipt, types, .. } = stored;
+        if self.repeats(receipt.call, types.as_ref().map(|types| types.arguments)) {
+            Some(receipt.reply.map(|reply| self.sign(reply, types.filter(|_| self.is_signed))))
         } else if self.is_named {
             Some(Err(Error::IdempotencyKeyReused))
         } else {
@@ -145,35 +232,44 @@ impl LastCall {
     }
 }
 
+/// Returns what signatures add to the receipt of a call. That does not count towards the limit of a turn.
 pub(crate) fn write_receipt(
     state: &State,
     answer: &Answer,
     LastCall(old): LastCall,
     writes: &mut Vec<Write>,
-) {
+) -> usize {
     let Answer { request, reply, .. } = answer;
     // The caller has abandoned a slow call, and its slot has a later receipt. That one refuses the retries of both.
     let is_superseded = !request.is_named && old.is_some_and(|old| old > request.call);
     if is_superseded || reply.as_ref().is_err_and(|error| error.executed() == Executed::No) {
-        return;
+        return 0;
     }
     // Twice as long as a caller may retry.
     let life = if request.is_named { IDEMPOTENCY_KEY_LIFE } else { 2 * RETRY_TIME_MAX.millis() };
     let expires_ms = state.gate.time_ms() + schedule::milliseconds(life);
-    let mut write = |row: Bytes, is_new: bool, reply, origin| {
+    let mut write = |row: Bytes, is_new: bool, reply, trailer: &[u8]| {
         writes.extend(is_new.then(|| (rows::expiry(expires_ms, &row), Some(Bytes::new()))));
         let value = Receipt { call: request.call, reply };
         let receipt = Expiring { expires_ms: Some(expires_ms), value };
-        let stored = match origin {
-            Origin::Unknown => encode(&receipt),
-            origin => encode(&(receipt, origin)),
+        let stored = match trailer {
+            [] => encode(&receipt),
+            _ => [&encode(&receipt)[..], trailer].concat().into(),
         };
         writes.push((row, Some(stored)));
     };
-    write(request.row.clone(), old.is_none(), reply.clone(), request.origin);
+    let (reply, types) = request.to_stored(reply.clone());
+    let trailer = match (request.origin, types) {
+        (Origin::Unknown, None) => Bytes::new(),
+        (origin, None) => encode(&origin),
+        (origin, Some(types)) => encode(&(origin, types)),
+    };
+    let in_reply = reply.as_ref().map_or(0, |reply| reply.len() - signed::bare(reply).len());
+    write(request.row.clone(), old.is_none(), reply, &trailer);
     if let Some(Meaning { value, message }) = request.meaning {
-        write(meaning(&request.row), old.is_none(), Ok(encode(&(value, message))), Origin::Unknown);
+        write(meaning(&request.row), old.is_none(), Ok(encode(&(value, message))), &[]);
     }
+    in_reply + trailer.len()
 }
 
 const IDEMPOTENCY_KEY_LIFE: Duration = Duration::from_secs(24 * 3_600);
@@ -188,13 +284,21 @@ mod tests {
     fn attempt(number: u64, is_retry: bool) -> RequestId {
         let message = Tagged { tag: "m".to_owned(), version: 1, body: Bytes::new() };
         let identity = Identity::Slot { slot: (1, 2), number, is_retry };
-        RequestId::of(&Call { key: Key::new("a", "b").unwrap(), message, is_cast: false, identity })
+        RequestId::of(
+            &Call { key: Key::new("a", "b").unwrap(), message, is_cast: false, identity },
+            &Signatures::default(),
+        )
     }
 
     #[test]
     fn a_receipt_answers_its_call_rejects_earlier_ones_and_admits_later_ones() {
-        let receipt = || Receipt { call: 5, reply: Ok(Bytes::from_static(b"reply")) };
-        assert_eq!(attempt(5, true).replay(receipt()), Some(receipt().reply));
+        let reply = Ok(Bytes::from_static(b"reply"));
+        let receipt = || StoredReceipt {
+            receipt: Receipt { call: 5, reply: reply.clone() },
+            origin: None,
+            types: None,
+        };
+        assert_eq!(attempt(5, true).replay(receipt()), Some(reply.clone()));
         assert!(matches!(attempt(4, false).replay(receipt()), Some(Err(Error::Unavailable { .. }))));
         assert_eq!(attempt(6, false).replay(receipt()), None);
     }

@@ -14,6 +14,7 @@
 
 use bytes::Bytes;
 use genserver::Tagged;
+use genserver::signature::Signature;
 use keyed::Key;
 use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
@@ -37,11 +38,23 @@ pub(crate) struct Scheduled {
     /// The message of a new reminder, as release 0.1.2 would have stored it.
     #[serde(skip)]
     pub(crate) compact: Option<Tagged>,
+    /// Of the message of a new reminder.
+    #[serde(skip)]
+    pub(crate) signature: Signature,
 }
 
 impl Scheduled {
     pub(crate) fn once(due_ms: u64, message: Tagged) -> Self {
-        Self { due_ms, message, repeat: None, failures: 0, last_error: None, set_ms: None, compact: None }
+        Self {
+            due_ms,
+            message,
+            repeat: None,
+            failures: 0,
+            last_error: None,
+            set_ms: None,
+            compact: None,
+            signature: Signature::default(),
+        }
     }
 
     /// Whether this new reminder has the schedule and the message of a stored one.

@@ -2,13 +2,14 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `I` key, idempotency key | an expiring [`Receipt`], which its [`Origin`] may follow |
+//! | `I` key, idempotency key | an expiring [`Receipt`], which its [`Origin`] and its [`CallTypes`] may follow |
 //! | `R` slot of a caller | an expiring [`Receipt`] |
 //! | `S` key | the expiring [`Tagged`](genserver::Tagged) state of a server |
 
 use bytes::Bytes;
+use genserver::signature::Signature;
 use keyed::Key;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::error::Error;
 use crate::format::rows::{Row, of_key};
@@ -21,10 +22,40 @@ pub(crate) struct Receipt {
     pub(crate) reply: Result<Bytes, Error>,
 }
 
+/// A [`Receipt`] with what follows it in its row.
+#[derive(Debug, Deserialize)]
+pub(crate) struct StoredReceipt {
+    pub(crate) receipt: Receipt,
+    #[serde(deserialize_with = "trailer")]
+    pub(crate) origin: Option<Origin>,
+    #[serde(deserialize_with = "trailer")]
+    pub(crate) types: Option<CallTypes>,
+}
+
+fn trailer<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    Ok(T::deserialize(deserializer).ok())
+}
+
+/// What a build with other types needs to repeat a call under its idempotency key. Earlier releases ignore it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct CallTypes {
+    pub(crate) arguments: Arguments,
+    /// The signature of the reply, or of each reply of a transaction.
+    pub(crate) replies: Vec<Signature>,
+}
+
+/// Hashes of the messages of a call or a transaction.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Arguments {
+    pub(crate) signatures: u64,
+    /// By their field names. `None` if a message is large.
+    pub(crate) values: Option<u64>,
+}
+
 /// Which call has left a receipt, in a kind whose idempotency keys end with their key. Earlier releases ignore it, and a backup omits it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum Origin {
-    /// It is not stored.
+    /// It is stored only before [`CallTypes`].
     Unknown,
     Slot(SlotCall),
     /// The call has deleted the key. Its receipt stays, or a repetition would delete the next life.

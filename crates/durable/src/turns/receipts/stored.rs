@@ -11,12 +11,17 @@ fn call(identity: Identity, body: Bytes) -> Call {
     Call { key: Key::new("a", "b").unwrap(), message, is_cast: false, identity }
 }
 
+/// As a caller of 0.1.4 sends it.
+fn unsigned(call: &Call) -> RequestId {
+    RequestId::of(call, &Signatures::default())
+}
+
 fn in_slot(slot: u64, number: u64) -> RequestId {
-    RequestId::of(&call(Identity::Slot { slot: (1, slot), number, is_retry: false }, Bytes::new()))
+    unsigned(&call(Identity::Slot { slot: (1, slot), number, is_retry: false }, Bytes::new()))
 }
 
 fn named(number: u64) -> RequestId {
-    RequestId { call: number, ..RequestId::of(&call(Identity::Named("once".to_owned()), Bytes::new())) }
+    RequestId { call: number, ..unsigned(&call(Identity::Named("once".to_owned()), Bytes::new())) }
 }
 
 /// Returns the number of writes, and the call and the remaining minutes of the receipt in the row afterwards.
@@ -76,13 +81,36 @@ fn a_retry_has_the_same_slot_and_number() {
 
 #[test]
 fn an_idempotency_key_rejects_another_message() {
-    let of = |body| RequestId::of(&call(Identity::Named("once".to_owned()), Bytes::from_static(body)));
-    let replay =
-        |request: RequestId| request.replay(Receipt { call: of(b"a").call, reply: Ok(Bytes::new()) });
+    let of = |body| unsigned(&call(Identity::Named("once".to_owned()), Bytes::from_static(body)));
+    let row = encode(&Receipt { call: of(b"a").call, reply: Ok(Bytes::new()) });
+    let replay = |request: RequestId| request.replay(postcard::from_bytes(&row).unwrap());
     assert_eq!(
         [of(b"a"), of(b"b")].map(replay),
         [Some(Ok(Bytes::new())), Some(Err(Error::IdempotencyKeyReused))]
     );
+}
+
+#[test]
+fn callers_and_leaders_of_0_1_4_share_receipts_with_this_release() {
+    with_leader(async |leader, _| {
+        let (body, signature) = leader.node.system.encode_call_signed(&90_u64).unwrap();
+        let call = call(Identity::Named("once".to_owned()), body.clone());
+        let old = unsigned(&call);
+        let new = RequestId::of(&call, &Signatures { message: signature.clone(), reply: signature.clone() });
+        let row = async || leader.read(|cached| cached.bytes(&old.row)).await.unwrap().unwrap();
+        let replay = async |request: &RequestId| {
+            request.replay(postcard::from_bytes::<Expiring<_>>(&row().await).unwrap().value)
+        };
+        store(leader, &old, Ok(body.clone())).await;
+        assert_eq!(replay(&new).await, Some(Ok(body.clone())));
+
+        let signed = signed::frame(body.clone(), &signature);
+        store(leader, &new, Ok(signed.clone())).await;
+        assert_eq!(replay(&new).await, Some(Ok(signed)));
+        assert_eq!(replay(&old).await, Some(Ok(body.clone())));
+        let at_old_leader = postcard::from_bytes::<Expiring<Receipt>>(&row().await).unwrap().value;
+        assert_eq!((at_old_leader.call, at_old_leader.reply), (old.call, Ok(body)));
+    });
 }
 
 #[test]
