@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use clusterluck::durable::{
-    Caller, Change, DurableCall, Entries, Events, Follower, Keys, Query, Read, Transaction, Value, Version,
-    Watch, Write,
+    Caller, Change, DurableCall, Entries, Events, Follower, Keys, Query, Read, ToolQuery, Transaction, Value,
+    Version, Watch, Write,
 };
 use clusterluck::genserver::{JsonCast, JsonRequest};
 use clusterluck::table::Json;
@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::calls::{self, Outcome};
 use crate::errors::Error;
 use crate::peer::{Peer, UnderWay, seconds};
-use crate::rows::{Bounds, Failure};
+use crate::rows::Bounds;
 use crate::serving::callers_here;
 use crate::transactions::{self, Described};
 use crate::workflows;
@@ -234,18 +234,12 @@ fn narrow<V: DeserializeOwned>(
     bounds: &str,
     after: Option<&str>,
     timeout: f64,
-) -> PyResult<Query<Value, V>> {
+) -> PyResult<ToolQuery<V>> {
+    let bounds: Bounds =
+        serde_json::from_str(bounds).map_err(|error| PyValueError::new_err(error.to_string()))?;
     let query = query.timeout(seconds(timeout)?);
-    let bounded = || {
-        let bounds: Bounds = serde_json::from_str(bounds)?;
-        let query = match bounds.prefix()? {
-            Some(prefix) => query.prefix(&prefix),
-            None => query.range(bounds.range::<Value>()?),
-        };
-        Ok::<_, Failure>(if bounds.is_reversed { query.rev() } else { query })
-    };
-    let query = bounded().map_err(|error| PyValueError::new_err(error.to_string()))?;
-    Ok(after.into_iter().fold(query, Query::after))
+    let query = if bounds.is_reversed { query.rev() } else { query };
+    Ok(ToolQuery::new(after.into_iter().fold(query, Query::after), bounds.into()))
 }
 
 impl Store {
@@ -309,8 +303,8 @@ pub(crate) enum Source {
     Keys(Keys),
     Entries(Entries<Json>),
     Changes(Watch<Json>),
-    Rows(Query<Value, Value>),
-    Index(Query<Value, String>),
+    Rows(ToolQuery<Value>),
+    Index(ToolQuery<String>),
     Log(Follower<Value>),
     Events {
         events: Events<Value>,

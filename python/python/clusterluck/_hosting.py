@@ -125,7 +125,7 @@ class Turn:
         """A stored message that no handler can read is retried without end, so it is checked now."""
         if kind not in self._kinds:
             raise ValueError(f"this node runs no durable kind `{shorten(kind)}`; it runs: {', '.join(self._kinds)}")
-        text = _values.dump(value)
+        text = _values.dump_message(value)
         try:
             self._kinds[kind].handlers.read(message, text)
         except Refused as refused:

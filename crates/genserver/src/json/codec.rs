@@ -9,6 +9,7 @@ pub(super) use super::canonical::canonical;
 use super::outside::{JsonFailure, JsonRequest};
 use super::shape::shape_of;
 use crate::cbor;
+use crate::cbor::exact_json::{self, Narrowing};
 use crate::message::Wire;
 use crate::remote::body;
 use crate::remote::value::Purpose;
@@ -34,10 +35,12 @@ fn read<M: Wire>(text: &str) -> Result<Bytes, String> {
         None => serde_json::from_str(text),
     };
     let message = parse(text).map_err(|error| shortened(&error.to_string()))?;
-    if text.ends_with(JsonRequest::STRICT)
-        && let Some(field) = cbor::unknown_argument(text, M::ARGUMENTS.unwrap_or_default(), &|text| {
-            serde_json::to_string(&parse(text).ok()?).ok()
-        })
+    let rewrite = |text: &str| serde_json::to_string(&parse(text).ok()?).ok();
+    let markers = &text[text.trim_end().len()..];
+    let is_from_person = markers.ends_with(JsonRequest::STRICT) && !markers.contains(FROM_PYTHON);
+    exact_json::check(text, if is_from_person { Narrowing::Rejected } else { Narrowing::Allowed }, &rewrite)?;
+    if markers.contains(JsonRequest::STRICT)
+        && let Some(field) = cbor::unknown_argument(text, M::ARGUMENTS.unwrap_or_default(), &rewrite)
     {
         return Err(format!("unknown field `{field}`"));
     }
@@ -49,3 +52,6 @@ pub(crate) fn written<R: Serialize>(reply: &R) -> Result<String, JsonFailure> {
     let unwritable = |error| JsonFailure::Reply { reason: format!("cannot be written in JSON: {error}") };
     serde_json::to_string(reply).map_err(unwritable)
 }
+
+/// Begins each marker that the Python package appends. Some of those have [`JsonRequest::STRICT`] in them.
+const FROM_PYTHON: &str = "\t\r\t";

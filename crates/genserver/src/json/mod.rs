@@ -102,7 +102,7 @@ pub enum JsonError {
         /// The message's tag.
         tag: &'static str,
     },
-    /// The text is not JSON, or not of the message's shape.
+    /// The text is not JSON, is not of the message's shape, has a field twice, or has a number that its type would round.
     #[error("`{tag}` version {version} cannot be read: {reason}")]
     Unreadable {
         /// The message's tag.
@@ -153,7 +153,8 @@ fn but(taken: &[String]) -> String {
 }
 
 impl JsonRequest {
-    /// A text that ends with this is rejected if its type ignores one of its fields. The command line appends it, to catch misspellings.
+    /// A text that ends with this is rejected if its type ignores one of its fields, or would round a fraction to an `f32`.
+    /// The command line appends it, to catch slips.
     ///
     /// It is whitespace, so that earlier releases and servers in other languages read the text as before.
     pub const STRICT: &str = "\t \t";

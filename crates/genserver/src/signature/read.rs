@@ -149,23 +149,33 @@ where
 fn from_cbor<T: Serialize + DeserializeOwned>(sent: &[u8], role: Role) -> Result<T, Failure> {
     let (value, ignored) = cbor::decode::<T>(sent)?;
     ignored.check_numbers(&value)?;
-    if !ignored.may_have_dropped() {
-        return Ok(value);
+    match dropped_field(sent, &value, &ignored, role)? {
+        Some(field) => Err(Failure::Doubtful(format!("the reader has no field `{field}`"))),
+        None => Ok(value),
     }
-    let own = cbor::encode_sorted(&value, ignored.form)?;
+}
+
+/// A field of `sent` that `value` should have and lacks, also in a flattened or tagged part.
+pub(crate) fn dropped_field<T: Serialize + DeserializeOwned>(
+    sent: &[u8],
+    value: &T,
+    ignored: &cbor::Ignored,
+    role: Role,
+) -> Result<Option<String>, cbor::Error> {
+    if !ignored.may_have_dropped() {
+        return Ok(None);
+    }
+    let own = cbor::encode_sorted(value, ignored.form)?;
     if cbor::unmarked(&own) == cbor::unmarked(sent)
         || (role == Role::Reply && !lost::has_gained_field(sent, &own))
     {
-        return Ok(value);
+        return Ok(None);
     }
     let rewrite = |cbor: &[u8]| {
         let (value, unread) = cbor::decode::<T>(cbor).ok()?;
         Some((cbor::encode_sorted(&value, ignored.form).ok()?, unread))
     };
-    match lost::dropped_field(sent, &ignored, &own, &rewrite) {
-        Some(field) => Err(Failure::Doubtful(format!("the reader has no field `{field}`"))),
-        None => Ok(value),
-    }
+    Ok(lost::dropped_field(sent, ignored, &own, &rewrite))
 }
 
 fn parse(signature: &[u8]) -> Result<Layout<'_>, Failure> {

@@ -172,8 +172,8 @@ impl Server {
 
 pub(super) fn check_input(input: &Payload, cx: &Cx<Server>) -> Result<(), Error> {
     input.check()?;
-    let checked = (definition(cx).input.canonical)(input, cx.system());
-    checked.map(drop).map_err(|error| Error::invalid(format_args!("the input has another type: {error}")))
+    let checked = (definition(cx).input.fits)(input, cx.system());
+    checked.map_err(|error| Error::invalid(format_args!("the input has another type: {error}")))
 }
 
 /// A rolling deploy moves a shard's leader about this often.

@@ -78,3 +78,14 @@ fn a_random_default_of_an_input_is_the_same_in_each_replay() {
         },
     );
 }
+
+#[test]
+fn inputs_that_differ_in_the_last_digit_of_a_long_integer_are_not_the_same() {
+    on_build(1, program::<u128>(), async |site| {
+        let run = |store: durable::Store| Workflows::<u128, u128>::new(&store, "plans").key("ada");
+        site.with(async move |store| run(store).start(&u128::MAX).await).await?;
+        let repeated = site.with(async move |store| run(store).start(&(u128::MAX - 1)).await).await;
+        assert!(matches!(repeated, Err(workflow::Error::InputDiffers)), "{repeated:?}");
+        Ok(())
+    });
+}
