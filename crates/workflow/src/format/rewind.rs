@@ -61,6 +61,7 @@ pub struct ResumeDetails {
     /// The signals that are discarded, so that the function waits for new ones.
     pub awaited_signals: Vec<String>,
     /// The sleeps until a time that has passed. Each ends at once, unless its time follows from a repeated operation.
+    /// The deadline of a race is listed from a minute before its time.
     pub passed_deadlines: Vec<String>,
     /// The runs that are deleted and started again, as `kind/key`.
     pub replaced_runs: Vec<String>,

@@ -37,11 +37,12 @@ impl<'a> Planner<'a> {
         sleeps.filter(is_deadline).filter(begins_again).collect()
     }
 
+    /// The deadline of a race counts as soon as it is imminent, so that a dry run names one that passes before the resume.
     pub(super) fn passed_deadlines(&self) -> impl Iterator<Item = &'a Operation<'a>> {
-        self.deadlines
-            .iter()
-            .copied()
-            .filter(|sleep| sleep.entry.mark.until_ms.is_none_or(|until_ms| until_ms <= self.now_ms))
+        self.deadlines.iter().copied().filter(|sleep| {
+            let margin_ms = if self.is_race(sleep) { IMMINENT_MS } else { 0 };
+            sleep.entry.mark.until_ms.is_none_or(|until_ms| until_ms <= self.now_ms + margin_ms)
+        })
     }
 
     /// Whether a sleep has ended just after losing a race that may begin again. Its result would then win at once.
