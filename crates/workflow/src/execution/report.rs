@@ -40,7 +40,7 @@ pub(crate) enum Report {
     Signal(RunAddr, Signal),
     /// `None` marks a new attempt. The step goes on running.
     Progress(Option<(Value, usize)>, oneshot::Sender<Committed>),
-    /// A step's input, before its first attempt.
+    /// The mark of a step with an input or in a saga, before its first attempt.
     Announced,
     /// The function has dropped the operation.
     Withdrawn(Withdrawal),

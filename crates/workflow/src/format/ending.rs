@@ -28,6 +28,8 @@ pub(crate) struct Ending {
     pub(crate) timeouts: Vec<usize>,
     /// For such a sleep, or a failure that has ended a join, the results that the losing branch had taken.
     pub(crate) overtaken: Vec<(usize, Places)>,
+    /// For the winner of any race, the results that have led to the dropped operations and not to the winner.
+    pub(crate) lost_branches: Vec<(usize, Places)>,
     /// The effects and deadlines that have lost a race.
     pub(crate) dropped: Vec<Dropped>,
     /// Of the steps that have lost a race.

@@ -73,6 +73,9 @@ pub(crate) struct Mark {
     pub(crate) time: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) receiver: Option<Receiver>,
+    /// For a pending step in the body or an undo action of a saga, in a journal that announces those.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_saga_step: bool,
 }
 
 /// The run that gets a message, as `kind/key`.
@@ -128,6 +131,11 @@ impl Mark {
     /// The scopes in the name of its operation. `None` if they are unknown.
     pub(crate) fn path<'a>(&self, name: &'a str) -> Option<Path<'a>> {
         Path::of(name, self.path.as_ref())
+    }
+
+    /// Whether replays need it even after a deploy has removed its operation, or put a wait before that.
+    pub(crate) fn outlasts_deploys(&self) -> bool {
+        self.target.is_some() || self.is_saga_step
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -26,6 +26,8 @@ pub(crate) struct Policy {
     pub(crate) names_nest: bool,
     /// The operations in a stream are woken after each result.
     pub(crate) wakes_streams: bool,
+    /// A step of a saga is stored as pending before its first attempt.
+    pub(crate) announces_saga_steps: bool,
 }
 
 /// With its [`Edition`], the stored form of a [`Policy`].
@@ -55,6 +57,7 @@ impl Policy {
             records_facts: version_4,
             names_nest: version_4,
             wakes_streams: version_4,
+            announces_saga_steps: version_4,
             ..Self::default()
         };
         match mode {

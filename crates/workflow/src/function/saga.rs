@@ -118,7 +118,8 @@ impl<'a> Saga<'a> {
     ) -> Result<T, Failure> {
         let block = self.execution.lock().replay.open_block(Role::Paired);
         let place = self.register(Box::pin(undo), Subject::Block { number: block, has_succeeded: false });
-        let value = within(self.execution, |scope| scope.sagas.push(block), operation).await?;
+        let result = within(self.execution, |scope| scope.sagas.push(block), operation).await;
+        let value = result.map_err(|failure| self.execution.lock().replay.blame_refusal(block, failure))?;
         if let Some(UndoAction { subject: Subject::Block { number, has_succeeded }, .. }) =
             locked(&self.actions).get_mut(place)
         {

@@ -128,7 +128,12 @@ impl Replay {
             // Both paths may read the same signals.
             Course::Unknown => {
                 let skips_all = || effects().next().filter(|_| effects().all(|effect| !effect.is_reached));
-                left_behind(others(self.cursor.signal)).find(Stored::is_effect).or_else(skips_all)
+                // Pending operations have no order, so one of a parallel branch must not hide it.
+                let in_flight = || effects().find(|effect| effect.mark.is_saga_step && !effect.is_reached);
+                left_behind(others(self.cursor.signal))
+                    .find(Stored::is_effect)
+                    .or_else(skips_all)
+                    .or_else(in_flight)
             }
         }?;
         host::reached("a failure has kept a workflow from the effects of another build");

@@ -18,7 +18,7 @@ pub(super) enum Rule {
     NumberAtRest,
     /// An operation gets no result that was recorded for another key or input.
     SameTarget,
-    /// A step's input is committed before its first attempt.
+    /// A step's input is committed before its first attempt. So is the mark of any step of a saga.
     InputBeforeRun,
     /// A build reaches every operation that it has begun before.
     ReachOwnOperations,

@@ -42,6 +42,8 @@ pub(crate) struct Trace {
     timeouts: BTreeMap<usize, BTreeSet<usize>>,
     /// Likewise for a failure, as in `try_join!`.
     failed_joins: BTreeMap<usize, BTreeSet<usize>>,
+    /// As [`Ending::lost_branches`].
+    lost_branches: BTreeMap<usize, BTreeSet<usize>>,
     dropped_effects: Vec<Dropped>,
     dropped_inputs: VecDeque<DroppedInput>,
     /// By name. A loop may drop one in each round.
@@ -125,6 +127,7 @@ impl Trace {
         } else if entries.get(self.last).is_some_and(Entry::has_failed) {
             self.fail_join(begun_round);
         }
+        self.lose_branch(begun_round);
         self.dropped_inputs.extend(DroppedInput::of(id));
         if self.dropped_inputs.len() > INPUTS_MAX {
             self.dropped_inputs.pop_front();
@@ -161,6 +164,22 @@ impl Trace {
         if rounds.last().is_some_and(|first| self.taken[first - 1].1 == since) {
             let places = rounds.into_iter().map(|round| self.taken[round - 1].0);
             self.failed_joins.entry(self.last).or_default().extend(places);
+        }
+    }
+
+    /// The last result has ended the branch of an operation that began in this round. Follows both branches back to their fork.
+    fn lose_branch(&mut self, mut loser: usize) {
+        let mut winner = self.round;
+        while loser != winner {
+            if winner > loser {
+                winner = self.taken[winner - 1].1;
+                continue;
+            }
+            let (place, begun_round) = self.taken[loser - 1];
+            if !self.lost_branches.entry(self.last).or_default().insert(place) {
+                return;
+            }
+            loser = begun_round;
         }
     }
 
@@ -278,6 +297,18 @@ impl Replay {
         trace.opened
     }
 
+    /// A block has returned this failure. If it has created that upon the refusal of one of its calls, that call is the cause.
+    pub(crate) fn blame_refusal(&mut self, block: u64, failure: Failure) -> Failure {
+        let trace = &mut self.trace;
+        let last = &self.history.entries()[trace.last];
+        let mut members = trace.blocks.get(&block).into_iter().flat_map(|block| &block.members);
+        let is_own_refusal =
+            last.is_refused() && members.any(|call| call.name == last.name && call.nth == last.nth);
+        let has_source =
+            || failure.causes().is_some() || trace.failures.iter().any(|known| failure.wraps(known));
+        if is_own_refusal && !has_source() { trace.blame_last_result(failure) } else { failure }
+    }
+
     /// A step or child may take effect and still fail. Any other effect commits together with its entry.
     pub(crate) fn may_have_effect(&self, member: &Member) -> bool {
         let entry = self.history.result(&member.name, member.nth).map(|place| &self.history.entries()[place]);
@@ -335,6 +366,9 @@ impl Replay {
         });
         let winners = timeouts.iter().chain(&self.trace.failed_joins);
         let overtaken = winners.filter(|(_, results)| has_failed && !results.is_empty());
+        let lost_branches = self.trace.lost_branches.iter().filter(|_| has_failed);
+        let stored =
+            |(winner, results): (&usize, &BTreeSet<usize>)| (*winner, results.iter().copied().collect());
         let (held, beside) = self.trace.held_failures(&self.history);
         Some(Ending {
             entries: self.history.entries().len(),
@@ -344,9 +378,8 @@ impl Replay {
             late_sleeps: self.late_sleeps(),
             sagas: sagas.collect(),
             timeouts: timeouts.keys().copied().collect(),
-            overtaken: overtaken
-                .map(|(winner, results)| (*winner, results.iter().copied().collect()))
-                .collect(),
+            overtaken: overtaken.map(stored).collect(),
+            lost_branches: lost_branches.map(stored).collect(),
             actions: actions.collect(),
             dropped,
             inputs,

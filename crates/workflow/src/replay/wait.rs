@@ -76,7 +76,7 @@ pub(super) enum Stage {
 
 /// What an operation is told.
 pub(crate) enum Decision {
-    /// Its input must be stored first. Otherwise a crash would leave no evidence of what the attempt has acted on.
+    /// Its mark must be stored first. Otherwise a crash would leave no evidence of the attempt, or of its input.
     Announce(Box<Id>),
     /// With what the server knows of earlier attempts.
     Run(Box<(Id, Pending)>),
@@ -156,6 +156,9 @@ impl Replay {
                 path,
                 after_failures,
                 undoes,
+                is_saga_step: sort == Sort::Step
+                    && !sagas.is_empty()
+                    && self.setup.policy.announces_saga_steps,
                 ..self.resume_facts(until_ms, receiver)
             },
             policy: if sagas.is_empty() { self.setup.policy } else { self.setup.policy.in_saga() },
@@ -244,7 +247,11 @@ impl Replay {
         let has_new_input = id.sort == Sort::Step
             && id.mark.target.is_some()
             && stored.is_none_or(|stored| stored.mark.target.is_none());
-        if has_new_input && self.setup.features.marks && self.rules.keep(Rule::InputBeforeRun) {
+        let is_new_in_saga = id.mark.is_saga_step && stored.is_none();
+        if (has_new_input || is_new_in_saga)
+            && self.setup.features.marks
+            && self.rules.keep(Rule::InputBeforeRun)
+        {
             return Decision::Announce(Box::new(id));
         }
         let pending = stored.cloned().unwrap_or_else(|| Pending::new(&id));

@@ -132,6 +132,7 @@ pub(crate) fn plan(
     planner.judge(history.signals())?;
     planner.deadlines = planner.repeated_deadlines();
     planner.judge(entries().filter(|(_, entry)| entry.sort == Sort::Value))?;
+    planner.check_stranded()?;
     planner.check_deadlines()?;
     planner.check_old_times()?;
     Ok(planner.finish(typed))
@@ -359,6 +360,38 @@ impl<'a> Planner<'a> {
             exact(winner.entry),
             exact(operation.entry)
         ))
+    }
+
+    /// Asks before an effect stands that the function no longer reaches. A kept winner does not wait while the losing branch repeats
+    /// what has led to that effect.
+    fn check_stranded(&self) -> Result<(), String> {
+        let facts = self.facts;
+        let races = facts.ending.iter().flat_map(|ending| &ending.lost_branches);
+        for (winner, results) in races.filter(|(winner, _)| self.fate(*winner) == Fate::Kept) {
+            let branch = || results.iter().filter_map(|place| facts.operations.get(&place));
+            let voided = Vec::from_iter(branch().filter(|earlier| self.fate(earlier.place) != Fate::Kept));
+            if voided.is_empty() {
+                continue;
+            }
+            let dropped = facts.all().filter(|loser| loser.is_dropped() && loser.end == *winner);
+            for effect in branch().chain(dropped).filter(|effect| effect.stands) {
+                if self.fate(effect.place) == Fate::Renewed || self.choices.keeps(effect.entry) {
+                    continue;
+                }
+                let Some(earlier) = voided.iter().find(|earlier| facts.follows(effect, earlier)) else {
+                    continue;
+                };
+                return Err(format!(
+                    "the effect of `{}` may be left behind, because `{}` ends its branch before `{}` has run again: \
+                     give `keep {}` to leave that effect as it is",
+                    effect.entry.name,
+                    facts.history.entries()[*winner].name,
+                    earlier.entry.name,
+                    exact(effect.entry)
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The places of the operations that a kept timeout drops before they run.

@@ -160,13 +160,13 @@ impl Turn<'_> {
         let signals = replay.waiting().filter(|id| id.sort == Sort::Wait);
         let phase = Phase::Waiting(signals.map(|id| (id.name.clone(), storable(id, self.cx))).collect());
         self.run.checks.waits.retain(|name, wait| {
-            (wait.sort == Sort::Wait || wait.mark.target.is_some())
+            (wait.sort == Sort::Wait || wait.mark.outlasts_deploys())
                 && !replay.history().is_reached(name, wait.nth)
         });
-        // A deploy has removed these steps, or put a wait before them. Their followers still need a mark, and a replay their inputs.
-        let has_input = |pending: &Pending| pending.sort == Sort::Step && pending.mark.target.is_some();
+        // A deploy has removed these steps, or put a wait before them. Their followers still need their ends, and a replay their marks.
+        let is_announced = |pending: &Pending| pending.sort == Sort::Step && pending.mark.outlasts_deploys();
         self.run.pending.retain(|_, pending| {
-            pending.is_parked() || pending.is_sent() || pending.has_progress || has_input(pending)
+            pending.is_parked() || pending.is_sent() || pending.has_progress || is_announced(pending)
         });
         for unreached in self.run.pending.values_mut().filter(|step| !step.is_parked()) {
             unreached.failures = 0;
@@ -252,6 +252,7 @@ impl Turn<'_> {
             && result.as_ref().is_err_and(|failure| failure.again == Again::Refused);
         mark.has_progress =
             has_progress && !is_discarded && result.is_ok() && self.run.policy().records_facts;
+        mark.is_saga_step = false;
         mark.lost = lost;
         mark.child = child;
         // An earlier attempt of a transaction may have had its keys in another order.

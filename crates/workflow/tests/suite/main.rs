@@ -15,6 +15,7 @@ mod errors;
 mod flows;
 mod generated;
 mod handover;
+mod in_flight;
 mod many_runs;
 #[expect(dead_code, reason = "the tests of `durable` use the rest")]
 #[path = "../../../durable/tests/suite/node.rs"]

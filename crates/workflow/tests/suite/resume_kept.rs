@@ -110,6 +110,18 @@ fn a_passed_deadline_that_had_never_begun_pauses_the_run() {
 }
 
 #[test]
+fn a_dry_run_names_a_deadline_that_passes_before_the_resume() {
+    on_strict(urgent, defaults, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        let choices = Resume::new().repeat("start#1");
+        let listed = site.resume("a", choices.clone().dry_run()).await?;
+        site.world.run_for(30 * SECOND).await;
+        assert_eq!(site.resume("a", choices).await?, listed);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_repetition_that_ends_a_pause_has_its_deadline_checked() {
     on_strict(urgent, defaults, async |site, ran| {
         site.fail(&ran, "mail", 0).await;
@@ -358,5 +370,70 @@ fn undone_work_beside_a_kept_failure_is_a_question() {
         assert_refused(site.resume("a", Resume::new()).await, "`book` would not run again");
         assert_eq!(site.resume("a", Resume::new().keep("book#1")).await?.repeated, ["ship"]);
         Ok(site.result("a").await.map(drop)?)
+    });
+}
+
+#[test]
+fn an_effect_that_a_kept_failure_would_leave_behind_is_a_question() {
+    /// `card` fails while `label` runs, or after it with the input 1. With 2 it also begins later than `book`.
+    async fn joined(wf: Workflow, Outside { ran, .. }: Outside, form: u64) -> Outcome {
+        let saga = wf.saga();
+        let booking = async {
+            saga.with_undo(ran.step(&wf, "book"), act(&wf, &ran, "release")).await?;
+            let label = wf.step("label", async |_| {
+                pass(if form == 0 { 9 } else { 0 }).await;
+                Ok(())
+            });
+            label.await?;
+            wf.sleep("rest", 9 * SECOND).await
+        };
+        let paying = async {
+            if form == 2 {
+                wf.sleep("wait", SECOND).await?;
+            }
+            act(&wf, &ran, "card").await
+        };
+        let body = async {
+            if tokio::try_join!(booking, paying).is_err() {
+                act(&wf, &ran, "invoice").await?;
+            }
+            act(&wf, &ran, "ship").await.map(|()| String::new())
+        };
+        saga.run(body).await
+    }
+    for form in 0..3 {
+        on_strict(joined, defaults, move |site, ran| async move {
+            ran.note("break card");
+            site.fail(&ran, "ship", form).await;
+            let choices = Resume::new().keep("book#1");
+            assert_refused(site.resume("a", choices.clone()).await, "`label` may be left behind");
+            site.resume("a", choices.keep("label#1")).await?;
+            site.result("a").await?;
+            assert_eq!(effects(&ran), "card invoice ship release ship");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_refused_call_is_the_cause_of_the_failure_that_its_pair_returns() {
+    async fn nested(wf: Workflow, Outside { ran, counters, .. }: Outside, _: u64) -> Outcome {
+        let (outer, inner) = (wf.saga(), wf.saga());
+        let debit =
+            async { wf.call("debit", counters.key("total").take(1)).await?.map_err(|_| "no funds".into()) };
+        let body = async {
+            let debited = outer.with_undo(debit, act(&wf, &ran, "credit")).await;
+            inner.run(inner.with_undo(act(&wf, &ran, "book"), act(&wf, &ran, "release"))).await?;
+            debited.map(|left| left.to_string())
+        };
+        outer.run(body).await
+    }
+    on_strict(nested, defaults, async |site, ran| {
+        site.fail(&ran, "nothing", 0).await;
+        site.with(async |store| counter(&store, "total").add(3).await).await?;
+        assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["debit"]);
+        assert_eq!(site.result("a").await?, "2");
+        assert_eq!(effects(&ran), "book");
+        Ok(())
     });
 }

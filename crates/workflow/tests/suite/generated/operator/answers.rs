@@ -17,6 +17,8 @@ pub(super) struct Answers {
     pub(super) repeated: Vec<String>,
     /// The resume has named a deadline that has passed, and the operator goes on regardless.
     pub(super) misses_deadline: bool,
+    /// The resume would leave an effect behind, which the operator never allows.
+    pub(super) gives_up: bool,
     questions: Vec<String>,
 }
 
@@ -29,6 +31,7 @@ enum Question {
     Deadline,
     Time,
     Timeout,
+    LeftBehind,
     Message,
     LostPause,
     Order,
@@ -46,6 +49,7 @@ impl Question {
             ("may set a deadline", Self::Time),
             ("gone on from the timeout", Self::Timeout),
             ("gone on from the failure", Self::Timeout),
+            ("may be left behind", Self::LeftBehind),
             ("would have no effect", Self::Message),
             ("terminated, and has not recorded", Self::LostPause),
             ("before the target of the rewind", Self::Order),
@@ -81,6 +85,7 @@ impl Answers {
             Question::Signal if self.keeps_signal(case, &shown[0], keeps[0]) => self.keep(keeps[0]),
             Question::Time if !keeps[0].contains(" start#") => self.keep(keeps[0]),
             Question::Timeout => self.keep(keeps[0]),
+            Question::LeftBehind => self.gives_up = true,
             Question::Order if self.precedes_target(case, &shown[0], keeps[0]) => self.keep(keeps[0]),
             Question::Handled | Question::Order | Question::Signal | Question::Time => {
                 self.choose(|choices| choices.repeat(repeats[0]));

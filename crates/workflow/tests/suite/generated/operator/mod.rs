@@ -267,6 +267,10 @@ impl Operator {
                 {
                     return Err(format!("a saga of pairs has a question: {question}").into());
                 }
+                if answers.gives_up {
+                    self.case.count("abandoned resume");
+                    return Ok(());
+                }
                 continue;
             }
             match outcome {
