@@ -1,0 +1,167 @@
+//! What happens when the function is at rest: which operation completes, and which may run.
+
+use std::task::Waker;
+
+use super::difference::Difference;
+use super::rules::Rule;
+use super::wait::{Stage, Wait};
+use super::{Phase, Replay, Rest};
+use crate::format::failure::Failure;
+use crate::format::journal::{Id, Sort};
+use crate::format::mark::Note;
+use crate::format::pending::Pending;
+
+impl Replay {
+    /// The function is at rest. Wakes its new operations, or else the one whose result is first in the journal.
+    pub(crate) fn rest(&mut self) -> Rest {
+        match &self.phase {
+            Phase::Stopped(end) => return Rest::Stopped(end.clone()),
+            Phase::Deposed => return Rest::Held,
+            Phase::Replaying | Phase::Overdue | Phase::Settled => {}
+        }
+        if self.ask_new_operations() || self.maps.ask_next() || self.wake_streams() {
+            return Rest::Woken;
+        }
+        if self.committed < self.held_until {
+            return Rest::Held;
+        }
+        if self.complete_first() {
+            self.unsettle();
+            return Rest::Woken;
+        }
+        // With no operation waiting, nothing could run.
+        if self.is_replaying() && self.waiting().next().is_some() {
+            let difference = self.difference(None);
+            if difference.is_some() && self.phase != Phase::Overdue {
+                return Rest::MaybeDiverged;
+            }
+            self.finish_check(difference);
+        }
+        if let Some(end) = self.end() {
+            return Rest::Stopped(end.clone());
+        }
+        self.phase = Phase::Settled;
+        Rest::Settled
+    }
+
+    /// The function has stayed at rest since it [seemed to diverge](Rest::MaybeDiverged).
+    pub(crate) fn end_grace_period(&mut self) {
+        if self.phase == Phase::Replaying {
+            self.phase = Phase::Overdue;
+        }
+    }
+
+    /// Returns whether there is one. It also withdraws the offers that the function has not taken.
+    fn ask_new_operations(&mut self) -> bool {
+        let mut is_any = false;
+        for wait in self.waits.values_mut() {
+            match wait.stage {
+                Stage::New => {
+                    wait.wake_as(Stage::Asked);
+                    is_any = true;
+                }
+                Stage::Asked => wait.stage = Stage::Shelved,
+                Stage::Done(_) if self.rules.keep(Rule::OneResultAtATime) => wait.stage = Stage::Unwatched,
+                _ => {}
+            }
+        }
+        is_any
+    }
+
+    /// The function may have stopped polling a stream. That stream would remember the wake of an attempt, which a replay lacks, and
+    /// later poll once more. So its operations are woken in every execution. Returns whether there is one.
+    fn wake_streams(&mut self) -> bool {
+        if !std::mem::take(&mut self.has_advanced) || !self.setup.policy.wakes_streams {
+            return false;
+        }
+        let mut is_any = false;
+        for wait in self.waits.values_mut().filter(|wait| wait.is_in_stream && wait.is_open()) {
+            wait.wake_as(wait.stage);
+            is_any = true;
+        }
+        is_any
+    }
+
+    /// Returns whether an operation has a result.
+    fn complete_first(&mut self) -> bool {
+        let is_ordered = self.rules.keep(Rule::JournalOrder);
+        while self.end().is_none() {
+            let history = &self.history;
+            let with_results = self.waits.values_mut().filter(|wait| wait.is_open()).filter_map(|wait| {
+                let Id { name, nth, sort, .. } = &wait.id;
+                let signal = if *sort == Sort::Wait { history.signal(name) } else { None };
+                Some((history.result(name, *nth).into_iter().chain(signal).min()?, wait))
+            });
+            let Some((place, wait)) = with_results.min_by_key(|(place, _)| is_ordered.then_some(*place))
+            else {
+                break;
+            };
+            match wait.type_mismatch(&history.entries()[place]).filter(|_| self.rules.keep(Rule::SetAside)) {
+                Some(reason) => self.set_aside(place, &reason),
+                None => {
+                    wait.wake_as(Stage::Done(place));
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// A signal does not fit its wait. If another build has read it and gone on, waiting for the next would repeat history.
+    fn set_aside(&mut self, place: usize, reason: &str) {
+        let name = self.history.entries()[place].name.clone();
+        if place > self.history.accepted() && self.has_unreached_after(place) {
+            return self.enforce(&Difference::UnreadableSignal { name, reason: reason.to_owned() });
+        }
+        self.history.remove_signal(place);
+        self.warn(format!("a signal `{name}` was set aside, because it {reason}"));
+        self.add_note(
+            Note::SetAside,
+            format!("set aside {name}"),
+            Err(Failure::new(format_args!("it {reason}"))),
+            place,
+        );
+    }
+
+    /// Lets the operations run that may, and returns their wakers.
+    pub(crate) fn allow(&mut self) -> Vec<Waker> {
+        assert!(self.is_settled(), "no operation runs while another can complete");
+        if self.awaits_children() || (!self.notes.is_empty() && self.rules.keep(Rule::NoteBeforeRun)) {
+            return Vec::new();
+        }
+        let (cancelled, mut wakers) = (self.to_cancel(), Vec::new());
+        let is_cancelled = |wait: &Wait| cancelled.binary_search_by(|id| id.name.cmp(&wait.id.name)).is_ok();
+        for wait in self.waits.values_mut().filter(|wait| !is_cancelled(wait)) {
+            let is_parked = wait.is_parked(&self.pending);
+            wait.id.past.is_inherited &= !is_parked;
+            if wait.stage == Stage::Undecided && !is_parked {
+                let waits_for_commit =
+                    self.rules.keep(Rule::CommitBeforeRun) && !wait.only_reports(&self.pending);
+                wait.stage = Stage::Gated(if waits_for_commit { self.turns } else { 0 });
+            }
+            if matches!(wait.stage, Stage::Gated(turn) if turn <= self.committed) {
+                wait.stage = Stage::Allowed;
+                wakers.extend(wait.waker.clone());
+            }
+        }
+        wakers
+    }
+
+    /// No operation begins while a child is being cancelled, because it might compensate for what that child has yet to do.
+    fn awaits_children(&self) -> bool {
+        let is_any = self.dropped_children > 0 || self.pending.values().any(Pending::is_cancelling);
+        is_any && self.rules.keep(Rule::ChildrenFirst)
+    }
+
+    /// Whether all operations wait for the server.
+    pub(crate) fn is_passive(&self) -> bool {
+        let awaits_children = self.awaits_children();
+        let is_passive = |wait: &Wait| match wait.stage {
+            Stage::Undecided | Stage::Gated(_) if awaits_children => true,
+            Stage::Undecided => wait.is_parked(&self.pending),
+            // An operation is still allowed at rest only if nobody polls it.
+            stage => matches!(stage, Stage::Unwatched | Stage::Shelved | Stage::Allowed),
+        };
+        self.is_settled() && !self.has_updates() && self.waits.values().all(is_passive)
+    }
+}
