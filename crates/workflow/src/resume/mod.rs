@@ -230,11 +230,12 @@ impl<'a> Planner<'a> {
         is_old && self.choices.repeats(operation.entry)
     }
 
-    /// One that was undone takes its number, if the bare name may only say that another use is no compensation.
+    /// One that was undone takes its number, if the bare name may only say that some use is no compensation.
+    /// Other answers may have removed that question since, so every use counts that could have raised it.
     fn keeps_message(&self, entry: &Entry, is_undone: bool) -> bool {
         let is_ambiguous = || {
-            let mut reactions = self.failures.reactions.iter().map(|place| &self.facts.operations[place]);
-            is_undone && reactions.any(|other| other.stands && own_name(other.entry) == own_name(entry))
+            is_undone
+                && self.facts.all().any(|other| other.stands && own_name(other.entry) == own_name(entry))
         };
         self.choices.keeps(entry) && (self.choices.kept.contains(&exact(entry)) || !is_ambiguous())
     }

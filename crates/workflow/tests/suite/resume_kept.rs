@@ -229,6 +229,29 @@ fn keeping_one_use_of_a_start_does_not_keep_another_that_was_undone() {
 }
 
 #[test]
+fn saying_that_a_start_is_no_compensation_does_not_keep_it_once_it_is_undone() {
+    async fn starter(wf: Workflow, Outside { ran, flows, .. }: Outside, depth: u64) -> Outcome {
+        if depth > 0 {
+            return Ok(String::new());
+        }
+        let saga = wf.saga();
+        let body = async {
+            wf.start("errand", &flows.key("b"), &1).await?;
+            saga.undo(act(&wf, &ran, "recall"));
+            act(&wf, &ran, "ship").await.map(|()| String::new())
+        };
+        saga.run(body).await
+    }
+    on_strict(starter, defaults, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        let undone = Resume::new().undoes("recall", "errand").dry_run();
+        assert_eq!(site.resume("a", undone.clone().keep("errand")).await?.repeated, ["errand", "ship"]);
+        assert_eq!(site.resume("a", undone.keep("errand#1")).await?.repeated, ["ship"]);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_failure_stays_although_the_last_execution_has_not_reached_its_fallback() {
     async fn paying(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         let saga = wf.saga();
