@@ -6,7 +6,7 @@ use durable::Durable;
 use durable::macros::Wire;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use workflow::{Failure, Kind, Workflow, Workflows};
+use workflow::{Failure, Kind, Retry, Workflow, Workflows};
 
 use super::builds::Build;
 use super::flows::{self, CounterMethods as _, counter, run};
@@ -14,11 +14,11 @@ use super::versions::at_version;
 
 /// The server counts in `u64`.
 #[derive(Default, Serialize, Deserialize, Wire)]
-struct Counter(i64);
+struct Counter(i128);
 
 #[durable::macros::server]
 impl Counter {
-    async fn add(&mut self, more: i64) -> i64 {
+    async fn add(&mut self, more: i128) -> i128 {
         self.0 += more;
         self.0
     }
@@ -26,8 +26,9 @@ impl Counter {
 
 async fn add(wf: Workflow, counters: Durable<Counter>) -> Result<String, Failure> {
     let sum = wf.call("add", counters.key("busy").add(3)).await?;
-    let unfit = wf.call("subtract", counters.key("busy").add(-3)).await.unwrap_err().to_string();
-    assert!(unfit.contains("i64") && unfit.contains("u64"), "{unfit}");
+    let subtract = wf.call("subtract", counters.key("busy").add(-3)).retry(Retry::default().fail_after(1));
+    let unfit = subtract.await.unwrap_err().to_string();
+    assert!(unfit.contains("i128") && unfit.contains("u64"), "{unfit}");
     Ok(sum.to_string())
 }
 
