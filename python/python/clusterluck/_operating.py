@@ -33,7 +33,7 @@ class Resumed:
     awaited_signals: list[str] = field(default_factory=list)
     """The signals that are discarded, so that the run waits for new ones."""
     passed_deadlines: list[str] = field(default_factory=list)
-    """The sleeps until a time that has passed."""
+    """The sleeps until a time that has passed, or is about to."""
     replaced_runs: list[str] = field(default_factory=list)
     """The runs that are deleted and started again."""
     repeated_in_children: list[str] = field(default_factory=list)

@@ -283,7 +283,7 @@ pub struct RunResumed {
     pub kept_signals: Vec<String>,
     /// The signals that are discarded, so that the run waits for new ones.
     pub awaited_signals: Vec<String>,
-    /// The sleeps until a time that has passed.
+    /// The sleeps until a time that has passed, or is about to.
     pub passed_deadlines: Vec<String>,
     /// The runs that are deleted and started again.
     pub replaced_runs: Vec<String>,

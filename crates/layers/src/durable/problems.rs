@@ -246,7 +246,7 @@ const SLOW_TRANSACTION: &str = "it waits for another key or a slow handler, at m
 const ORPHANED: &str = "check whether the transaction has taken effect on its other keys, and run `clusterluck durable resolve <kind> <key>` with `--commit` or `--abort`";
 const WRONG_CLOCK: &str = "check the time synchronisation of all members; reminders follow the majority, and may be late without one";
 const UNSORTED_KEYS: &str =
-    "wrap the key in that type: give an index a new name, and copy a map to a new field";
+    "wrap the key in that type: an index is then rebuilt, and `Map::drain` moves rows to a new field";
 const ARCHIVE_FAILING: &str = "calls still work, and the node keeps trying: check the archive's address, credentials and space, and give every node the same one; CLUSTERLUCK_ARCHIVE overrides `App::archive`";
 const OPEN_GAP: &str = "see `archive-failing` on all nodes; a first image may still be uploading, and `clusterluck durable backup` works meanwhile";
 const PAST_GAP: &str = "all later times can be restored: `clusterluck durable archive` lists them; this ends when the gap is older than `keep`";

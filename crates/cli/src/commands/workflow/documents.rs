@@ -162,7 +162,7 @@ document! {
         kept_signals: Vec<String>,
         /// The signals that are discarded, so that the run waits for new ones.
         awaited_signals: Vec<String>,
-        /// The sleeps until a time that has passed.
+        /// The sleeps until a time that has passed, or is about to.
         passed_deadlines: Vec<String>,
         /// The runs that are deleted and started again.
         replaced_runs: Vec<String>,

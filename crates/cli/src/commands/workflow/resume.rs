@@ -71,7 +71,7 @@ pub(crate) fn outcome(command: &control::ResumeRun, resumed: RunResumed) -> Resu
         part("with new idempotency keys", &renewed),
         part("signals kept", &resumed.kept_signals),
         part("signals awaited again", &resumed.awaited_signals),
-        part("deadlines that have passed", &resumed.passed_deadlines),
+        part("deadlines that have passed or are about to", &resumed.passed_deadlines),
         part("runs to delete and start again", &resumed.replaced_runs),
         part("to run again in children", &resumed.repeated_in_children),
         resumed.questions.first().map(|question| format!("; expect a pause: {question}")),
