@@ -109,18 +109,23 @@ pub(crate) fn readable(system: &System, server: &mut dyn Server, stored: &Tagged
         return layout.verify(&own).map(|()| message).map_err(unfit);
     }
     let plain = |body| Tagged { tag: tag_of(stored).to_owned(), version: stored.version, body };
-    let Some(transcoder) = is_named(stored).then(|| server.transcoder(&plain(stored.body.clone()))).flatten()
+    let unknown = |field| failed(format!("has the field `{field}`, which this build does not know"));
+    let unchanged = plain(stored.body.clone());
+    let names = if is_named(stored) { Some(&stored.body[..]) } else { cbor::in_body(&stored.body) };
+    let Some((names, transcoder)) = names.and_then(|names| Some((names, server.transcoder(&unchanged)?)))
     else {
         // Without a route, the server rejects it.
-        return Ok(plain(stored.body.clone()));
+        return Ok(unchanged);
     };
-    match contain(|| system.scope(|| transcoder.to_postcard(&stored.body)))? {
-        Ok((body, ignored)) => match ignored.with_value {
-            None => Ok(plain(body)),
-            Some(field) => Err(failed(format!("has the field `{field}`, which this build does not know"))),
-        },
-        Err(error) => Err(unfit(error.to_string())),
+    let converted = contain(|| system.scope(|| transcoder.to_postcard(names)))?;
+    if !is_named(stored) {
+        // The server reads this body itself, and overlooks only the fields of flattened and tagged parts.
+        let ignored = converted.map(|(_, ignored)| ignored).unwrap_or_default();
+        let overlooked = ignored.with_value.filter(|field| !ignored.fields.contains(field));
+        return overlooked.map_or(Ok(unchanged), |field| Err(unknown(field)));
     }
+    let (body, ignored) = converted.map_err(|error| unfit(error.to_string()))?;
+    ignored.with_value.map_or(Ok(plain(body)), |field| Err(unknown(field)))
 }
 
 pub(super) fn size(message: &Tagged) -> usize {
