@@ -11,6 +11,7 @@ mod cancelling;
 mod deploy_check;
 mod deploys;
 mod divergence;
+mod edits;
 mod errors;
 mod flows;
 mod generated;
