@@ -1,6 +1,7 @@
 //! The state with which a key begins. It is stored at once only if it may be another one next time.
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use genserver::cbor::{self, Form, fingerprint};
@@ -14,23 +15,31 @@ pub(crate) struct FirstState<S> {
     begin: Box<dyn Fn(&str) -> S + Send + Sync>,
     /// The last one that did not vary. Most kinds have the same one for all keys, and so examine it once.
     constant: Mutex<Vec<Bytes>>,
+    /// One of them has differed from its repetition.
+    is_random: AtomicBool,
 }
 
 impl<S: Serialize> FirstState<S> {
     pub(crate) fn new(begin: impl Fn(&str) -> S + Send + Sync + 'static) -> Self {
-        Self { begin: Box::new(begin), constant: Mutex::default() }
+        Self { begin: Box::new(begin), constant: Mutex::default(), is_random: false.into() }
     }
 
     /// The state of a new key, and whether it may vary.
     pub(crate) fn of(&self, key: &str) -> (S, bool) {
         let state = (self.begin)(key);
         let parts = encoded(&state);
-        if parts == *locked(&self.constant) {
-            return (state, false);
-        }
+        let repetitions = match &*locked(&self.constant) {
+            constant if constant.is_empty() || self.is_random.load(Ordering::Relaxed) => REPETITIONS_MAX,
+            constant if *constant == parts => return (state, false),
+            _ => 1,
+        };
         let given = Tree::Text(key.to_owned());
-        let varies = parts.iter().any(|part| defaults::adds_time(part, &given))
-            || fingerprint(&parts.concat()) != fingerprint(&encoded(&(self.begin)(key)).concat());
+        if parts.iter().any(|part| defaults::adds_time(part, &given)) {
+            return (state, true);
+        }
+        let first = fingerprint(&parts.concat());
+        let varies = (0..repetitions).any(|_| first != fingerprint(&encoded(&(self.begin)(key)).concat()));
+        self.is_random.fetch_or(varies, Ordering::Relaxed);
         if !varies {
             *locked(&self.constant) = parts;
         }
@@ -45,3 +54,6 @@ fn encoded(state: &impl Serialize) -> Vec<Bytes> {
     parts.extend(body.map(Bytes::from));
     parts
 }
+
+/// A choice among few values, such as the group of an experiment, often repeats itself.
+const REPETITIONS_MAX: usize = 128;

@@ -103,7 +103,7 @@ impl<S: GenServer + Wire> Kind<S> {
     /// Servers that begin with the state that `begin` returns for their key.
     ///
     /// A key is stored from its first change on, so reading a key does not create it. A state with a random id or the current time is
-    /// stored by the key's first message. To find that out, `begin` may run twice.
+    /// stored by the key's first message. To find that out, `begin` runs repeatedly.
     pub fn new(begin: impl Fn(&str) -> S + Send + Sync + 'static) -> Self {
         Self {
             first_state: FirstState::new(begin),

@@ -105,6 +105,8 @@ fn first_cart(key: &str) -> Cart {
     cart.numbers.push(if key.starts_with("row") { host::random() } else { 1 });
     if key.starts_with("random") {
         cart.number = host::random();
+    } else if key.starts_with("coin") {
+        cart.number = host::random() % 2;
     } else if key.starts_with("time") {
         cart.number = host::time_of_day().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
     }
@@ -191,6 +193,19 @@ fn a_first_state_that_a_caller_has_seen_stays_and_a_constant_one_is_not_stored()
                 assert_eq!(cart.show().await?, seen, "{sort}");
                 assert_eq!(cart.inspect().await?.state.is_none(), sort == "constant");
             }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_first_state_with_one_of_two_values_stays() {
+    with_store(|store| async move {
+        for number in 0..20 {
+            let cart = store.get(CARTS).key(format!("coin{number}"));
+            let seen = cart.show().await?;
+            sleep(3 * SECOND).await;
+            assert_eq!(cart.show().await?, seen);
         }
         Ok(())
     });
