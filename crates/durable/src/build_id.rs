@@ -1,19 +1,30 @@
 //! The default name of a build.
 
+use std::any::TypeId;
 use std::fs::File;
+use std::hash::Hash;
 use std::io::Read;
 use std::sync::OnceLock;
 
 use netkernel::host;
 use xxhash_rust::xxh3::Xxh3;
 
+static EXECUTABLE: OnceLock<Option<u64>> = OnceLock::new();
+
 /// Twelve digits of the hash of the program's file, which the first call reads. `None` if it is unreadable, and in a simulation,
 /// whose builds share one file.
 #[must_use]
 pub fn build_of_program() -> Option<String> {
-    static EXECUTABLE: OnceLock<Option<u64>> = OnceLock::new();
     let hash = if host::has_simulated_clock() { None } else { *EXECUTABLE.get_or_init(hash_of_executable) };
     Some(format!("{:012x}", hash? >> 16))
+}
+
+/// Tells a type from all others, also from itself in another build. `None` until [`build_of_program`] has read the program's file.
+pub(crate) fn build_of_type<T: 'static>() -> Option<u64> {
+    let program = if host::has_simulated_clock() { 0 } else { (*EXECUTABLE.get()?)? };
+    let mut hash = Xxh3::new();
+    (program, TypeId::of::<T>()).hash(&mut hash);
+    Some(hash.digest())
 }
 
 fn hash_of_executable() -> Option<u64> {

@@ -345,7 +345,7 @@ pub(crate) struct Effects {
     /// Of the reminder that has the turn.
     pub(crate) due_ms: Option<u64>,
     clock: Arc<Clock>,
-    leader: Weak<Leader>,
+    pub(crate) leader: Weak<Leader>,
     /// Or the first one that was invalid.
     pending: Result<Vec<Effect>, Error>,
 }

@@ -18,6 +18,7 @@ use crate::format::encoding;
 use crate::format::registers::{KIND_PREFIX, Register};
 use crate::format::rows::collections::Header;
 use crate::kind::{AnyKind, Kind};
+use crate::registers::value_type::ValueType;
 use crate::status::{Collection, Counts, StoredState};
 use crate::streams::Declared;
 use crate::sync::locked;
@@ -36,8 +37,8 @@ pub(crate) struct Node {
     stand_ins: std::sync::Mutex<BTreeMap<&'static str, Arc<dyn AnyKind>>>,
     streams: watch::Sender<Streams>,
     registers: Arc<dyn AnyKind>,
-    /// The tags of the declared registers' values, by the registers' name.
-    register_tags: std::sync::Mutex<BTreeMap<&'static str, &'static str>>,
+    /// The types of the declared registers' values, by the registers' name.
+    register_types: std::sync::Mutex<BTreeMap<&'static str, ValueType>>,
     groups: Groups,
     /// Its task starts with the first publication. When it is full, publications are dropped and counted.
     publications: OnceLock<mpsc::Sender<Publication>>,
@@ -60,7 +61,7 @@ impl Node {
             stand_ins: std::sync::Mutex::default(),
             streams: watch::Sender::new(Streams::new()),
             registers: Arc::new(Kind::new(|_| Register::default())),
-            register_tags: std::sync::Mutex::default(),
+            register_types: std::sync::Mutex::default(),
             groups,
             publications: OnceLock::new(),
         }
@@ -129,15 +130,21 @@ impl Node {
         (state, collections)
     }
 
-    pub(crate) fn add_registers(&self, name: &'static str, tag: &'static str) {
-        locked(&self.register_tags).insert(name, tag);
+    pub(crate) fn add_registers(&self, name: &'static str, of: ValueType) {
+        // The program's file is read now, and not in a turn.
+        drop(crate::build_of_program());
+        locked(&self.register_types).insert(name, of);
+    }
+
+    pub(crate) fn register_type(&self, name: &str) -> Option<ValueType> {
+        locked(&self.register_types).get(name).copied()
     }
 
     /// Compares the type that a sender has declared for a key, if any, with this node's.
     pub(crate) fn check_type(&self, key: &Key, expected: Option<&str>) -> Result<(), Error> {
         let Some(expected) = expected else { return Ok(()) };
         let other = match key.kind().strip_prefix(KIND_PREFIX) {
-            Some(name) => locked(&self.register_tags).get(name).copied().filter(|tag| *tag != expected),
+            Some(name) => self.register_type(name).map(|of| of.tag).filter(|tag| *tag != expected),
             None => self.kinds.borrow().get(key.kind()).and_then(|kind| kind.tag_other_than(expected)),
         };
         let Some(declared) = other else { return Ok(()) };

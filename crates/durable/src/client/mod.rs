@@ -226,8 +226,10 @@ impl Client {
     ) -> Result<Bytes, Error> {
         let last = &parts[*lock_order(&parts)?.last().expect("it has a call")].key.clone();
         if parts.iter().any(|part| without_names(&part.message).is_some()) {
-            let fits = parts.iter().map(|part| part.message.body.len()).sum::<usize>() <= TURN_BYTES_MAX / 2;
-            if !fits || !Box::pin(self.has_version(READABLE_VERSION, last, deadline)).await? {
+            if parts.iter().map(|part| part.message.body.len()).sum::<usize>() > TURN_BYTES_MAX / 2 {
+                parts = parts.iter().map(Part::with_keep_only).collect();
+            }
+            if !Box::pin(self.has_version(READABLE_VERSION, last, deadline)).await? {
                 parts = parts.iter().map(Part::without_names).collect();
             } else if !Box::pin(self.has_version(KEEP_VERSION, last, deadline)).await? {
                 parts = parts.into_iter().map(Part::without_keep).collect();

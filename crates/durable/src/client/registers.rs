@@ -7,7 +7,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use genserver::cbor::outline::Outline;
 use genserver::cbor::{self, Form};
 use genserver::{System, Tagged, Wire};
@@ -24,6 +23,7 @@ use crate::format::encoding::{defaults, forms};
 use crate::format::refusals::Refusals;
 use crate::format::registers::{Get, KIND_PREFIX, Keep, Put, Register};
 use crate::format::rows::Expiring;
+use crate::registers::value_type::ValueType;
 use crate::version::Version;
 
 /// Keys with values of one type. Each key is linearizable, and a write is on a quorum of disks when it returns.
@@ -141,7 +141,7 @@ impl<T: Wire> Registers<T> {
             Ok((put, outline)) => (Ok(put), outline),
             Err(reason) => (Err(Error::invalid(reason)), None),
         };
-        let typed = outline.map(|outline| Typed { outline, merge: merge::<T> });
+        let typed = outline.map(|outline| Typed { outline, of: ValueType::of::<T>() });
         Write { put, typed, ..self.remove(key) }
     }
 
@@ -190,10 +190,8 @@ pub struct Write {
 #[derive(Debug)]
 struct Typed {
     outline: Outline,
-    merge: Merge,
+    of: ValueType,
 }
-
-type Merge = fn(&System, &Register, &Put) -> Result<Option<Bytes>, String>;
 
 impl Write {
     /// Writes only if the key still has this version. Otherwise the error is [`Error::Conflict`].
@@ -221,7 +219,8 @@ impl Write {
 
     /// Its reply is the new version, or the one that was not expected.
     pub(crate) fn call(&self) -> Result<DurableCall<Result<Version, Version>>, Error> {
-        let call = self.call_with(self.typed.as_ref().map(|typed| Keep::ByOutline(typed.outline.clone())))?;
+        let keep = self.typed.as_ref().map(|typed| Keep::ByOutline(typed.outline.clone(), typed.of.build()));
+        let call = self.call_with(keep)?;
         Ok(self.timeout.into_iter().fold(call, DurableCall::timeout))
     }
 
@@ -231,7 +230,7 @@ impl Write {
     }
 
     async fn send(mut self) -> Result<Version, Error> {
-        let Some(Typed { outline, merge }) = self.typed.take() else {
+        let Some(Typed { outline, of }) = self.typed.take() else {
             return self.call()?.await?.map_err(|current| Error::Conflict { current });
         };
         let (put, client) = (self.put.as_ref().map_err(Error::clone)?, &self.to.client);
@@ -246,23 +245,10 @@ impl Write {
                 Err(_) => {}
             }
             let register = read_untyped(&self.to, deadline).await?;
-            let merged = client.system.scope(|| merge(&client.system, &register, put));
-            keep = Keep::Merged(register.version, merged.map_err(Error::rolled_back)?);
+            let merged = of.merge(&client.system, &register, put).map_err(Error::rolled_back)?;
+            keep = Keep::Merged(register.version, merged);
         }
     }
-}
-
-/// The new value with the stored fields that a `T` lacks. `None` if there are none, or if the stored value is no `T`.
-fn merge<T: Wire>(system: &System, register: &Register, put: &Put) -> Result<Option<Bytes>, String> {
-    let has_unknown = |old: &&[u8]| cbor::decode::<T>(old).is_ok_and(|(_, ignored)| !ignored.is_empty());
-    let Some(old) = register.named().filter(has_unknown) else { return Ok(None) };
-    let new: T = put
-        .value
-        .as_ref()
-        .and_then(|value| put.names.read(system, value))
-        .ok_or("the value does not read back")?;
-    let merged = forms::replace_at(Place::Value, old, &new, Form::Readable)?;
-    Ok((merged != forms::write(&new, Form::Readable)?).then_some(merged))
 }
 
 fn prepare(to: &DurableAddr<Register>, put: Put) -> DurableCall<Result<Version, Version>> {

@@ -1,5 +1,7 @@
 //! The state of a register, and its messages.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use genserver::cbor::outline::Outline;
 use genserver::cbor::{self, Form};
@@ -13,6 +15,7 @@ use shards::encode;
 use super::encoding::layout::Layout;
 use super::encoding::{self, Tree, forms};
 use super::wire::{Message, TURN_BYTES_MAX, tagged, untagged};
+use crate::build_id::build_of_type;
 use crate::error::Error;
 use crate::version::Version;
 
@@ -50,6 +53,10 @@ impl Names {
 
     fn layout(&self) -> Option<&[u8]> {
         self.0.strip_prefix(&[LAYOUT_MARK])
+    }
+
+    pub(crate) fn has_layout_of(&self, other: &Self) -> bool {
+        self.layout().is_some() && self.0 == other.0
     }
 
     /// In a [`Put`], which no caller reads, a layout takes the place of the names.
@@ -98,6 +105,13 @@ impl Register {
         self.names.or_body(self.value.as_ref()?)
     }
 
+    /// Like [`named`](Self::named), also from a signature.
+    pub(crate) fn named_by_signature(&self) -> Option<Cow<'_, [u8]>> {
+        let Some(layout) = self.names.layout() else { return self.named().map(Cow::Borrowed) };
+        let signature = postcard::from_bytes::<Layout>(layout).ok()?.signature();
+        signature.to_cbor(&self.value.as_ref()?.body).map(Cow::Owned)
+    }
+
     /// Its value without its type. Without field names that is a list of bytes.
     pub(crate) fn tree(&self) -> Option<Tree> {
         let body = &self.value.as_ref()?.body;
@@ -138,9 +152,10 @@ pub(crate) struct Put {
 /// How a [`Put`] keeps the stored fields that its writer does not know.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Keep {
-    /// The register finds them by the outline of the new value.
-    ByOutline(Outline),
-    /// The same. Where that is not enough, the register replies with its version as an `Err`, and the writer merges the values.
+    /// The register finds them by the outline of the new value. Where that is not enough, it needs a declared type with this
+    /// [`build_of_type`].
+    ByOutline(Outline, Option<u64>),
+    /// Also by the outline. Where that is not enough, the register replies with its version as an `Err`, and the writer merges the values.
     OrAsk(Outline),
     /// The writer has merged the new value with this version. `None` if that has no unknown field.
     Merged(Version, Option<Bytes>),
@@ -149,7 +164,7 @@ pub(crate) enum Keep {
 impl Put {
     pub(crate) fn of<T: Wire>(system: &System, value: &T) -> Result<Self, String> {
         let (put, outline) = Self::outlined(system, value)?;
-        Ok(put.keeping(outline.map(Keep::ByOutline)))
+        Ok(put.keeping(outline.map(|outline| Keep::ByOutline(outline, build_of_type::<T>()))))
     }
 
     /// One without a [`Keep`], and the outline for that.
@@ -234,6 +249,12 @@ pub(crate) fn without_names(message: &Tagged) -> Option<Tagged> {
         .then(|| postcard::take_from_bytes::<(Option<(&str, u16, &[u8])>, Option<Version>)>(&message.body));
     let (_, names) = put?.ok().filter(|(_, names)| !names.is_empty())?;
     Some(Tagged { body: message.body.slice(..message.body.len() - names.len()), ..message.clone() })
+}
+
+/// A [`Put`] with no room for its names. It fails where it would erase a field. `None` if the message is no `Put` with a [`Keep`].
+pub(crate) fn with_keep_only(message: &Tagged) -> Option<Tagged> {
+    let put = untagged::<Put>(message).filter(|put| !put.keep.is_empty())?;
+    Some(tagged(&Put { names: Names::default(), ..put }))
 }
 
 /// A [`Put`] with the layout of its value. `None` if that has names, or if there is none.

@@ -113,6 +113,14 @@ impl Part {
         Self { message: super::registers::without_keep(&self.message).unwrap_or(self.message), ..self }
     }
 
+    /// For a transaction with no room for names.
+    pub(crate) fn with_keep_only(&self) -> Self {
+        match super::registers::with_keep_only(&self.message) {
+            Some(message) => Self { key: self.key.clone(), message, ..*self },
+            None => self.without_names(),
+        }
+    }
+
     /// As an earlier release writes it.
     pub(crate) fn without_names(&self) -> Self {
         let message = super::registers::without_names(&self.message).unwrap_or_else(|| self.message.clone());

@@ -51,6 +51,7 @@ use crate::effects::emit_checked;
 use crate::format::encoding::keys::Order;
 use crate::indexes::function::Function;
 use crate::kind::AnyKind;
+use crate::registers::value_type::ValueType;
 use crate::{
     Caller, Durable, DurableCx, Events, Follower, Kind, Log, Map, Query, Registers, Service, SpawnError,
     Stream,
@@ -337,7 +338,7 @@ impl<T: Wire> Register<T> {
 
     /// Has a node reject the callers whose constant has another type.
     pub fn declare(self, node: &Service) {
-        node.node().add_registers(self.name, T::TAG);
+        node.node().add_registers(self.name, ValueType::of::<T>());
     }
 }
 

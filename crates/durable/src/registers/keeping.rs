@@ -1,13 +1,19 @@
 //! Keeps the fields of a register's value that its writer does not know. A node need not have the type of either.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use genserver::Cx;
 use genserver::cbor::Form;
 use genserver::cbor::outline::Outline;
 
+use super::value_type::ValueType;
+use crate::effects::Effects;
 use crate::format::encoding::identity::Place;
 use crate::format::encoding::outlined::untyped_fields;
 use crate::format::encoding::unknown::Unknown;
 use crate::format::encoding::{Tree, decode};
-use crate::format::registers::{Keep, Put, Register};
+use crate::format::registers::{KIND_PREFIX, Keep, Put, Register};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Obstacle {
@@ -19,27 +25,49 @@ pub(super) enum Obstacle {
     Malformed,
 }
 
-pub(super) fn with_unknown_fields(mut put: Put, register: &Register) -> Result<Put, Obstacle> {
+pub(super) fn with_unknown_fields(
+    mut put: Put,
+    register: &Register,
+    cx: &mut Cx<Register>,
+) -> Result<Put, Obstacle> {
     let values = put.value.as_ref().zip(register.value.as_ref());
     let is_same_type = values.is_some_and(|(new, old)| new.tag == old.tag && new.version == old.version);
-    let Some(old) = register.named().filter(|_| is_same_type && !put.keep.is_empty()) else { return Ok(put) };
-    let (outline, can_ask) = match postcard::from_bytes(&put.keep).map_err(|_| Obstacle::Malformed)? {
-        Keep::ByOutline(outline) => (outline, false),
-        Keep::OrAsk(outline) => (outline, true),
+    // Equal layouts have the same fields.
+    if !is_same_type || put.keep.is_empty() || put.names.has_layout_of(&register.names) {
+        return Ok(put);
+    }
+    let Some(old) = &register.named_by_signature() else { return Ok(put) };
+    let (outline, writer, can_ask) = match postcard::from_bytes(&put.keep).map_err(|_| Obstacle::Malformed)? {
+        Keep::ByOutline(outline, writer) => (outline, writer, false),
+        Keep::OrAsk(outline) => (outline, None, true),
         Keep::Merged(version, _) if version != register.version => return Err(Obstacle::NeedsWriter),
-        Keep::Merged(_, merged) => {
-            if let Some(merged) = merged {
-                put.set_named(merged);
-            }
-            return Ok(put);
-        }
+        Keep::Merged(_, merged) => return Ok(with_value(put, merged)),
     };
     // It is nested too deeply to be read without its type.
     let Ok(tree) = decode::<Tree>(old) else {
         return if can_ask { Err(Obstacle::NeedsWriter) } else { Ok(put) };
     };
-    if can_ask && drops_untyped_field(&tree, &put, &outline) {
+    let dropped = dropped_untyped_fields(&tree, &put, &outline);
+    if can_ask && !dropped.is_empty() {
         return Err(Obstacle::NeedsWriter);
+    }
+    if !dropped.is_empty()
+        && let Some(declared) = declared_type(cx)
+    {
+        let merged = declared.merge(cx.system(), register, &put).map_err(Obstacle::Doubt)?;
+        if writer.is_some() && writer == declared.build() {
+            return Ok(with_value(put, merged));
+        }
+        // Another type may have removed a field on purpose only if this node's type would be without it too.
+        let own = merged.or_else(|| declared.rewrite(cx.system(), put.named()?));
+        let own = fields_of(own.as_deref(), &outline);
+        if let Some(path) = dropped.iter().find(|path| own.as_ref().is_none_or(|own| own.contains_key(*path)))
+        {
+            return Err(Obstacle::Doubt(format!(
+                "another build has stored the field `{}`, which this write may erase: use a build that has the field, or a plain `set`",
+                path.trim_start_matches('.')
+            )));
+        }
     }
     let new_form = put.named().map(Form::of);
     let form = new_form.filter(|form| *form == Form::Readable).unwrap_or(Form::of(old));
@@ -55,8 +83,27 @@ pub(super) fn with_unknown_fields(mut put: Put, register: &Register) -> Result<P
     Ok(put)
 }
 
-fn drops_untyped_field(old: &Tree, put: &Put, outline: &Outline) -> bool {
-    let old = untyped_fields(old, outline.whole());
-    let new = || Some(untyped_fields(&decode(put.named()?).ok()?, outline.whole()));
-    !old.is_empty() && new().is_none_or(|new| !old.is_subset(&new))
+fn with_value(mut put: Put, merged: Option<Bytes>) -> Put {
+    if let Some(merged) = merged {
+        put.set_named(merged);
+    }
+    put
+}
+
+fn declared_type(cx: &mut Cx<Register>) -> Option<ValueType> {
+    let effects = Effects::of(cx);
+    effects.leader.upgrade()?.node.register_type(effects.key.kind().strip_prefix(KIND_PREFIX)?)
+}
+
+fn dropped_untyped_fields(old: &Tree, put: &Put, outline: &Outline) -> Vec<String> {
+    let mut old = untyped_fields(old, outline.whole());
+    if !old.is_empty() {
+        let new = fields_of(put.named(), outline).unwrap_or_default();
+        old.retain(|path, has_value| *has_value && !new.contains_key(path));
+    }
+    old.into_keys().collect()
+}
+
+fn fields_of(named: Option<&[u8]>, outline: &Outline) -> Option<BTreeMap<String, bool>> {
+    Some(untyped_fields(&decode(named?).ok()?, outline.whole()))
 }

@@ -7,7 +7,7 @@ use genserver::{JsonRequest, System, Tagged};
 use crate::error::Error;
 use crate::format::encoding::layout::Layout;
 use crate::format::encoding::{READABLE_VERSION, is_named, named, tag_of};
-use crate::format::registers::{KEEP_VERSION, Put, with_layout, without_keep, without_names};
+use crate::format::registers::{KEEP_VERSION, Put, with_keep_only, with_layout, without_keep, without_names};
 use crate::leader::Leader;
 use crate::server::{Server, contain};
 
@@ -20,17 +20,19 @@ pub(crate) struct Namer<'a> {
     name_bytes: usize,
     /// What the other messages have got in place of names.
     layout_bytes: usize,
+    /// What the outlines of those have added.
+    outline_bytes: usize,
 }
 
 impl<'a> Namer<'a> {
     /// Without `has_names` all messages stay in postcard.
     pub(crate) fn new(leader: &'a Leader, has_names: bool, newest: Form) -> Self {
-        Self { leader, has_names, newest, name_bytes: 0, layout_bytes: 0 }
+        Self { leader, has_names, newest, name_bytes: 0, layout_bytes: 0, outline_bytes: 0 }
     }
 
     /// It does not count towards the limit of a turn, which was set without names and layouts.
     pub(crate) fn added_bytes(&self) -> usize {
-        self.name_bytes + self.layout_bytes.min(LAYOUT_BYTES_MAX)
+        self.name_bytes + (self.layout_bytes + self.outline_bytes).min(LAYOUT_BYTES_MAX)
     }
 
     /// The form in which a message is stored. It keeps its postcard if CBOR would change it, and its JSON.
@@ -60,11 +62,12 @@ impl<'a> Namer<'a> {
         let name_bytes = self.name_bytes + named.as_ref().map_or(0, size).saturating_sub(size(&plain));
         // Only a message that reads back unchanged has the same hash again.
         let takes_hash = named.is_some() && self.layout_bytes > NAME_BYTES_MAX;
-        let stored = match named.filter(|_| name_bytes <= NAME_BYTES_MAX) {
-            Some(named) => {
+        let stored = match named {
+            Some(named) if name_bytes <= NAME_BYTES_MAX => {
                 self.name_bytes = name_bytes;
                 named
             }
+            Some(named) => self.with_outline(plain, &named),
             None => plain,
         };
         if is_named(&stored) || signature.is_empty() || !self.leader.stores_signatures() {
@@ -72,6 +75,17 @@ impl<'a> Namer<'a> {
         }
         let layout = if takes_hash { Layout::hash_of(&signature) } else { Layout::Signature(signature) };
         Ok(self.attach(stored, &layout))
+    }
+
+    /// The write of a register needs its outline even without names.
+    fn with_outline(&mut self, plain: Tagged, named: &Tagged) -> Tagged {
+        let Some(outlined) = with_keep_only(named) else { return plain };
+        let outline_bytes = self.outline_bytes + size(&outlined) - size(&plain);
+        if outline_bytes > NAME_BYTES_MAX {
+            return plain;
+        }
+        self.outline_bytes = outline_bytes;
+        outlined
     }
 
     fn attach(&mut self, message: Tagged, layout: &Layout) -> Tagged {
@@ -134,5 +148,5 @@ pub(super) fn size(message: &Tagged) -> usize {
 
 /// With the names of the state, an entry still fits into a message of the mesh.
 const NAME_BYTES_MAX: usize = 256 << 10;
-/// As much again for signatures, and a hash for each further message that fits into a turn.
+/// As much again for signatures and for outlines, and a hash for each further message that fits into a turn.
 const LAYOUT_BYTES_MAX: usize = 1 << 20;

@@ -27,6 +27,13 @@ struct Old<T> {
     value: T,
 }
 
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(tag = "plan")]
+struct Flat {
+    #[serde(flatten)]
+    old: Old<u8>,
+}
+
 fn new<T>(value: T) -> New<T> {
     New { value, limit: Some(900) }
 }
@@ -40,6 +47,16 @@ struct Office {
 impl Office {
     fn set_plan(&self, value: u64, cx: &mut Cx<Self>) {
         cx.set_register("plans", "a", &Old { value });
+    }
+
+    fn set_flat_plan(&self, value: u8, cx: &mut Cx<Self>) {
+        cx.set_register("plans", "a", &Flat { old: Old { value } });
+    }
+
+    fn set_large_plans(&self, cx: &mut Cx<Self>) {
+        for key in ["b", "a"] {
+            cx.set_register("plans", key, &Old { value: large_text() });
+        }
     }
 
     async fn set_email(&mut self, removes: bool) {
@@ -69,6 +86,18 @@ fn program<S: genserver::GenServer + Wire + Default>() -> Build {
 
 fn with_store<F: Future<Output = sim::Result> + Send + 'static>(test: fn(Store) -> F) {
     on_build(1, program::<Office>(), move |site| async move { site.with(test).await });
+}
+
+fn with_declared<T: Wire, F: Future<Output = sim::Result> + Send + 'static>(test: fn(Store) -> F) {
+    let build: Build = Arc::new(|app| {
+        durable::names::Register::<T>::named("plans").declare(&app.member);
+        program::<Office>()(app)
+    });
+    on_build(1, build, move |site| async move { site.with(test).await });
+}
+
+fn large_text() -> String {
+    "x".repeat(200_000)
 }
 
 fn set<T: Wire>(store: &Store, value: T) -> durable::Write {
@@ -110,17 +139,95 @@ fn a_register_keeps_nested_fields_beside_decimals_and_drops_the_entries_of_a_map
 
 #[test]
 fn the_writer_of_a_flattened_value_merges_it_once_under_its_idempotency_key() {
-    #[derive(Serialize, Deserialize, Wire)]
-    #[wire(tag = "plan")]
-    struct Flat {
-        #[serde(flatten)]
-        old: Old<u8>,
-    }
     with_store(|store| async move {
         let first = set(&store, new(1_u8)).await?;
         let write = || set(&store, Flat { old: Old { value: 2 } }).if_version(first).idempotency_key("once");
         assert_eq!(write().await?, write().await?);
         assert_eq!(get::<New<u8>>(&store).await, new(2));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_node_with_the_type_of_a_handler_or_transaction_merges_its_flattened_value() {
+    with_declared::<Flat, _>(|store| async move {
+        set(&store, new(1_u8)).await?;
+        store.atomically(set(&store, Flat { old: Old { value: 2 } })).await??;
+        store.kind::<Office>("offices").key("a").set_flat_plan(3).await?;
+        sleep(SECOND).await;
+        assert_eq!(get::<New<u8>>(&store).await, new(3));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_node_with_another_type_rejects_a_flattened_value_that_lacks_a_field() {
+    let test = |store: Store| async move {
+        set(&store, new(1_u8)).await?;
+        let written = store.atomically(set(&store, Flat { old: Old { value: 2 } })).await;
+        assert!(names_the_field(&written.unwrap_err()));
+        Ok(())
+    };
+    with_declared::<New<u8>, _>(test);
+    with_declared::<Old<u8>, _>(test);
+}
+
+#[test]
+fn a_transaction_or_turn_with_no_room_for_names_erases_no_field() {
+    with_store(|store| async move {
+        set(&store, new(large_text())).await?;
+        let write = |key| store.registers("plans").set(key, Old { value: large_text() });
+        store.atomically((write("b"), write("c"))).await??;
+        assert!(names_the_field(&store.atomically((write("a"), write("b"))).await.unwrap_err()));
+        store.kind::<Office>("offices").key("a").set_large_plans().await?;
+        sleep(SECOND).await;
+        assert_eq!(get::<New<String>>(&store).await.limit, Some(900));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_register_that_is_stored_without_names_keeps_a_newer_field() {
+    with_store(|store| async move {
+        set(&store, new(vec![large_text(); 2])).await?;
+        set(&store, Old { value: Vec::<String>::new() }).await?;
+        assert_eq!(get::<New<Vec<String>>>(&store).await, new(Vec::new()));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_nested_struct_with_another_number_inherits_nothing() {
+    with_store(|store| async move {
+        set(&store, Old { value: new(5_550_100_u64) }).await?;
+        let replace = || set(&store, Old { value: Old { value: 5_550_199_u64 } });
+        assert!(names_the_field(&replace().await.unwrap_err()));
+        assert!(names_the_field(&store.atomically(replace()).await.unwrap_err()));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_value_under_a_key_may_change_all_its_numbers() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Sum {
+        count: u8,
+        total: u8,
+    }
+    // It is flattened, so that its type tells keys from fields.
+    #[derive(Serialize, Deserialize, Wire)]
+    struct Sums<T> {
+        #[serde(flatten)]
+        by_name: BTreeMap<String, T>,
+    }
+    fn of_ada<T>(sum: T) -> Sums<T> {
+        Sums { by_name: [("ada".to_owned(), sum)].into() }
+    }
+    with_store(|store| async move {
+        set(&store, of_ada(serde_json::json!({"count": 1, "total": 5, "limit": 900}))).await?;
+        set(&store, of_ada(Sum { count: 2, total: 9 })).await?;
+        let sums = get::<Sums<serde_json::Value>>(&store).await;
+        assert_eq!(sums.by_name["ada"], serde_json::json!({"count": 2, "total": 9, "limit": 900}));
         Ok(())
     });
 }
@@ -140,7 +247,7 @@ fn nothing_returns_that_a_writer_of_the_same_type_has_removed() {
         method: Method,
         json: serde_json::Value,
     }
-    with_store(|store| async move {
+    with_declared::<Mixed, _>(|store| async move {
         let full =
             Mixed { note: Some(1), method: Method::Card(new("a".into())), json: serde_json::json!({"a": 1}) };
         let bare = Mixed {

@@ -1,6 +1,8 @@
-//! Whether a changed struct is still the same one. An edit and a replacement write the same bytes, so this only finds reasons for doubt.
+//! Whether a changed struct is still the same one. An edit and a replacement write the same bytes, so something must name it:
+//! its key, its `id` or its texts.
 
-use std::collections::{BTreeSet, HashMap};
+use std::cmp::Ordering;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::Tree;
 
@@ -9,11 +11,10 @@ use super::Tree;
 pub(crate) enum Place {
     /// The whole state of a key or input of a run. It is always the same one.
     State,
-    /// The whole value of a row or register. Its key says much about what it is.
+    /// The whole value of a row, a register or an entry of a map. Its key names it.
     Value,
-    Field,
-    /// In a list.
-    Element,
+    /// In a field or a list.
+    Nested,
     /// Within a struct that is [`Identity::Other`].
     InOther,
     /// In a value that no handler has changed. Only its random defaults differ.
@@ -30,16 +31,61 @@ impl Place {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Identity {
     Same,
-    /// Too little of it has stayed. It may also be a map, so this says nothing about its parts.
+    /// Nothing names it. It may also be a map, so this says nothing about its parts.
     Unclear,
     /// Something that may name it has changed.
     Other,
 }
 
-/// The names of the fields that do not take just any text, such as enums and decimals.
-pub(super) type Typed = BTreeSet<String>;
+/// What a type says about the names in its value. CBOR does not show that.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Typed {
+    /// The fields that do not take just any text, such as enums and decimals.
+    pub(super) parsed: BTreeSet<String>,
+    /// Whether each name is only the key of a map, and nowhere a field or variant.
+    is_key: HashMap<String, bool>,
+}
+
+impl Typed {
+    /// Examines some parts of `whole` by trial. `reads` says whether its type accepts a tree.
+    pub(super) fn of(parts: &[&Tree], whole: &Tree, reads: impl Fn(&Tree) -> bool) -> Self {
+        let accepts = |change: &Change<'_>| {
+            let mut trial = whole.clone();
+            change_maps(&mut trial, change);
+            reads(&trial)
+        };
+        let names_of = |is_wanted: fn(&Tree) -> bool| -> BTreeSet<Vec<String>> {
+            let maps = parts.iter().filter(|part| matches!(part, Tree::Map(_)));
+            let wanted = maps.map(|map| map.children().into_iter().filter(|(_, value)| is_wanted(value)));
+            wanted.map(|entries| entries.map(|(name, _)| name).collect()).collect()
+        };
+        let texts: BTreeSet<_> = names_of(may_be_text).into_iter().flatten().collect();
+        let is_parsed = |name: &String| !accepts(&|entries| set_text(entries, name));
+        let parsed = texts.into_iter().take(TRIALS_MAX).filter(is_parsed).collect();
+        let mut typed = Self { parsed, ..Self::default() };
+        for names in names_of(|value| matches!(value, Tree::Map(_))).into_iter().take(TRIALS_MAX) {
+            // Only a map reads a name twice.
+            let is_map = names.first().is_some_and(|first| accepts(&|entries| repeat(entries, first)));
+            names.into_iter().for_each(|name| typed.note(name, is_map));
+        }
+        typed
+    }
+
+    pub(super) fn note(&mut self, name: String, is_key: bool) {
+        *self.is_key.entry(name).or_insert(true) &= is_key;
+    }
+
+    /// The place of the value under a name.
+    pub(super) fn place_of(&self, name: &Tree) -> Place {
+        match name {
+            Tree::Text(name) if self.is_key.get(name) != Some(&true) => Place::Nested,
+            _ => Place::Value,
+        }
+    }
+}
 
 type Fields = [(Tree, Tree)];
+type Change<'a> = dyn Fn(&mut Vec<(Tree, Tree)>) + 'a;
 
 pub(super) fn compare(old: &Fields, new: &Fields, place: Place, typed: &Typed) -> Identity {
     let now: HashMap<_, _> = new.iter().map(|(name, value)| (name, value)).collect();
@@ -61,22 +107,41 @@ pub(super) fn compare(old: &Fields, new: &Fields, place: Place, typed: &Typed) -
     if is_other_variant || (has(&changed, Role::Name) && !(place == Place::Value && shares)) {
         return Identity::Other;
     }
-    let is_integer = |(_, value): &&(Tree, Tree)| matches!(value, Tree::Unsigned(_) | Tree::Negative(_));
     let has_other_part = |(name, value): &&(Tree, Tree)| match (value, now.get(name)) {
-        (Tree::Map(old), Some(Tree::Map(new))) => compare(old, new, Place::Field, typed) == Identity::Other,
+        (Tree::Map(old), Some(Tree::Map(new))) => compare(old, new, Place::Nested, typed) == Identity::Other,
         _ => false,
     };
-    let is_unclear = match place {
-        Place::Element => {
-            let is_renumbered = old.first().is_some_and(|first| is_integer(&first) && !stays(&first));
-            kept.is_empty() || (is_renumbered && !has(&kept, Role::Name))
+    let is_continued = |(name, old): &&(Tree, Tree)| {
+        match now.get(name) {
+            Some(new) => continues(old, new, typed.place_of(name), typed),
+            // No other entry or variant has taken its place.
+            None => common == new.len(),
         }
-        _ => kept.is_empty() && changed.len() > 1 && changed.iter().all(is_integer),
     };
-    if is_unclear || (!shares && changed.iter().any(has_other_part)) {
-        Identity::Unclear
-    } else {
-        Identity::Same
+    let is_same = match place {
+        Place::Value => shares || !changed.iter().any(has_other_part),
+        _ => has(&kept, Role::Name) || changed.iter().all(is_continued),
+    };
+    if is_same { Identity::Same } else { Identity::Unclear }
+}
+
+/// Whether a change has overwritten nothing that could tell one struct from another.
+fn continues(old: &Tree, new: &Tree, place: Place, typed: &Typed) -> bool {
+    let is_within = |fewer: &[Tree], more: &[Tree]| {
+        let more: HashSet<_> = more.iter().collect();
+        fewer.iter().all(|item| more.contains(item))
+    };
+    match (old, new) {
+        (Tree::Null | Tree::Bool(_), _) => true,
+        (Tree::Map(old), Tree::Map(new)) => compare(old, new, place, typed) == Identity::Same,
+        (Tree::List(old), Tree::List(new)) => match old.len().cmp(&new.len()) {
+            Ordering::Less => is_within(old, new),
+            Ordering::Greater => is_within(new, old),
+            Ordering::Equal => {
+                old.iter().zip(new).all(|(old, new)| continues(old, new, Place::Nested, typed))
+            }
+        },
+        _ => old == new,
     }
 }
 
@@ -101,8 +166,8 @@ fn role((name, value): &(Tree, Tree), typed: &Typed) -> Role {
         Tree::Text(text) if text.is_empty() => Role::None,
         _ if name.ends_with("_id") || name.ends_with("Id") => Role::Name,
         Tree::Text(text) if super::defaults::date_of(text).is_some() => Role::Quantity,
-        Tree::Text(text) if typed.contains(&name) && text.parse::<f64>().is_ok() => Role::Quantity,
-        Tree::Text(text) if typed.contains(&name) && may_be_variant(text) => Role::Choice,
+        Tree::Text(text) if typed.parsed.contains(&name) && text.parse::<f64>().is_ok() => Role::Quantity,
+        Tree::Text(text) if typed.parsed.contains(&name) && may_be_variant(text) => Role::Choice,
         Tree::Text(_) | Tree::Bytes(_) => Role::Name,
         Tree::Unsigned(_) | Tree::Negative(_) | Tree::F32(_) | Tree::F64(_) => Role::Quantity,
     }
@@ -114,36 +179,30 @@ fn may_be_variant(text: &str) -> bool {
         && text.chars().all(|letter| letter.is_alphanumeric() || "_-".contains(letter))
 }
 
-/// Finds the typed fields of some structs in `whole`. `reads` says whether its type accepts a tree.
-pub(super) fn typed<'a>(
-    structs: impl Iterator<Item = &'a Tree>,
-    whole: &Tree,
-    reads: impl Fn(&Tree) -> bool,
-) -> Typed {
-    let fields = structs.filter(|part| matches!(part, Tree::Map(_))).flat_map(Tree::children);
-    let names: Typed = fields.filter(|(_, value)| may_be_text(value)).map(|(name, _)| name).collect();
-    let is_typed = |name: &String| {
-        let mut trial = whole.clone();
-        set_text(&mut trial, &Tree::Text(name.clone()));
-        !reads(&trial)
-    };
-    names.into_iter().take(TRIALS_MAX).filter(is_typed).collect()
-}
-
 fn may_be_text(value: &Tree) -> bool {
     matches!(value, Tree::Text(_) | Tree::Null)
 }
 
-fn set_text(tree: &mut Tree, field: &Tree) {
+fn set_text(entries: &mut Fields, field: &str) {
+    for (_, value) in entries.iter_mut().filter(|(name, value)| may_be_text(value) && name.name() == field) {
+        *value = Tree::Text("novariant".to_owned());
+    }
+}
+
+fn repeat(entries: &mut Vec<(Tree, Tree)>, field: &str) {
+    let is_wanted = |(name, value): &&(Tree, Tree)| matches!(value, Tree::Map(_)) && name.name() == field;
+    let again = entries.iter().find(is_wanted).cloned();
+    entries.extend(again);
+}
+
+/// It skips the entries that a change adds, because nested repetitions would multiply.
+fn change_maps(tree: &mut Tree, change: &Change<'_>) {
     match tree {
-        Tree::List(items) => items.iter_mut().for_each(|item| set_text(item, field)),
+        Tree::List(items) => items.iter_mut().for_each(|item| change_maps(item, change)),
         Tree::Map(entries) => {
-            for (name, value) in entries {
-                if name == field && may_be_text(value) {
-                    *value = Tree::Text("novariant".to_owned());
-                }
-                set_text(value, field);
-            }
+            let count = entries.len();
+            change(entries);
+            entries.iter_mut().take(count).for_each(|(_, value)| change_maps(value, change));
         }
         _ => {}
     }
@@ -151,5 +210,5 @@ fn set_text(tree: &mut Tree, field: &Tree) {
 
 /// As in `Sha256`.
 const VARIANT_DIGITS_MAX: usize = 3;
-/// Each decodes the whole value. Further fields count as names, which only adds doubt.
+/// Each decodes the whole value. Further texts count as names, and further keys as fields.
 const TRIALS_MAX: usize = 32;

@@ -1,6 +1,6 @@
 //! Finds the unknown fields of a value where the writer's type is absent, from the outline that the writer has sent.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use genserver::cbor::outline::{Part, Reading};
 
@@ -21,7 +21,10 @@ pub(super) fn separate(full: &mut Tree, part: Option<Part<'_>>, typed: &mut Type
             for (name, value) in entries.iter_mut().take_while(|(name, _)| !is_unknown(name)) {
                 let inner = part.entry(&name.name());
                 if inner.is_some_and(|inner| matches!(inner.reading(), Reading::Enum | Reading::Untyped)) {
-                    typed.insert(name.name());
+                    typed.parsed.insert(name.name());
+                }
+                if matches!(value, Tree::Map(_)) {
+                    typed.note(name.name(), part.reading() == Reading::Plain);
                 }
                 known.push((name.clone(), separate(value, inner, typed)));
             }
@@ -31,14 +34,15 @@ pub(super) fn separate(full: &mut Tree, part: Option<Part<'_>>, typed: &mut Type
     }
 }
 
-/// The fields with a value in the untyped parts, each with the name of its parent. Only the writer's type can say which of them it knows.
-pub(crate) fn untyped_fields(tree: &Tree, whole: Option<Part<'_>>) -> BTreeSet<String> {
-    let mut paths = BTreeSet::new();
+/// The fields in the untyped parts, each with the name of its parent, and whether they have a value.
+/// Only the writer's type can say which of them it knows.
+pub(crate) fn untyped_fields(tree: &Tree, whole: Option<Part<'_>>) -> BTreeMap<String, bool> {
+    let mut paths = BTreeMap::new();
     collect(tree, whole, "", &mut paths);
     paths
 }
 
-fn collect(tree: &Tree, part: Option<Part<'_>>, parent: &str, paths: &mut BTreeSet<String>) {
+fn collect(tree: &Tree, part: Option<Part<'_>>, parent: &str, paths: &mut BTreeMap<String, bool>) {
     let Some(part) = part else { return };
     let is_untyped = part.reading() == Reading::Untyped;
     match tree {
@@ -48,11 +52,11 @@ fn collect(tree: &Tree, part: Option<Part<'_>>, parent: &str, paths: &mut BTreeS
             }
         }
         Tree::Map(entries) => {
-            for (name, value) in entries.iter().filter(|(_, value)| *value != Tree::Null) {
+            for (name, value) in entries {
                 let name = name.name();
                 if is_untyped {
                     collect(value, Some(part), &name, paths);
-                    paths.insert(format!("{parent:.64}.{name}"));
+                    *paths.entry(format!("{parent:.64}.{name}")).or_default() |= *value != Tree::Null;
                 } else {
                     collect(value, part.entry(&name), &name, paths);
                 }

@@ -68,13 +68,13 @@ impl Unknown {
         let mut parts = Vec::new();
         with_unknown((&known, &full), &mut parts);
         let reads = |trial: &Tree| rewrite(&[form.mark(), &trial.encode()].concat(), form).is_ok();
-        let typed = identity::typed(parts.into_iter().map(|(known, _)| known), &known, reads);
+        let typed = Typed::of(&Vec::from_iter(parts.into_iter().map(|(known, _)| known)), &known, reads);
         Ok((full != known).then_some(Self { known, full, form, typed }))
     }
 
     /// Like [`of`](Self::of) without the type. It finds none in untyped parts.
     pub(crate) fn outlined(mut full: Tree, outline: &Outline, form: Form) -> Option<Self> {
-        let mut typed = Typed::new();
+        let mut typed = Typed::default();
         let known = outlined::separate(&mut full, outline.whole(), &mut typed);
         (full != known).then_some(Self { known, full, form, typed })
     }
@@ -382,8 +382,7 @@ impl<'a> Carry<'a> {
         match (old, new) {
             (Some(old @ (Tree::Map(known), Tree::Map(full))), Tree::Map(new)) => {
                 let identity = identity::compare(known, new, place, &self.typed);
-                let inner =
-                    if identity == Identity::Other { Place::InOther } else { place.with(Place::Field) };
+                let place = if identity == Identity::Other { Place::InOther } else { place };
                 if full.len() > known.len() {
                     self.replaced.extend((identity != Identity::Same).then_some(old));
                     self.changed.push(old);
@@ -394,6 +393,7 @@ impl<'a> Carry<'a> {
                 for (key, value) in &mut *new {
                     let at: Option<usize> = places.remove(key);
                     at.into_iter().for_each(|at| key.clone_from(&full[at].0));
+                    let inner = place.with(self.typed.place_of(key));
                     self.part(at.map(|at| (&known[at].1, &full[at].1)), value, inner);
                 }
                 for at in BTreeSet::from_iter(places.into_values()) {
@@ -405,7 +405,7 @@ impl<'a> Carry<'a> {
             }
             (Some((Tree::List(known), Tree::List(full))), Tree::List(new)) => {
                 let pairs = Pairs::of_changed(&Vec::from_iter(known), &Vec::from_iter(&*new));
-                let inner = place.with(Place::Element);
+                let inner = place.with(Place::Nested);
                 for (from, to) in pairs.found {
                     self.part(Some((&known[from], &full[from])), &mut new[to], inner);
                 }

@@ -79,6 +79,28 @@ fn a_change_fails_if_a_struct_may_have_been_replaced() {
 }
 
 #[test]
+fn a_struct_without_a_name_may_grow_and_only_a_key_lets_it_change_a_number() {
+    #[derive(Serialize, Deserialize)]
+    struct Phone {
+        country: u8,
+        number: u64,
+        calls: Vec<u8>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct State {
+        phone: Phone,
+        others: BTreeMap<String, Phone>,
+    }
+    let stored = "{'phone':{'country':1,'number':4,'calls':[1],'x':true},
+        'others':{'ada':{'country':1,'number':5,'calls':[],'x':true}}}";
+    let kept = |change: fn(&mut State)| changed(stored, change).map(|state| state.matches("x:true").count());
+    assert_eq!(kept(|state| state.phone.calls.push(2)), Ok(2));
+    assert_eq!(kept(|state| state.others.get_mut("ada").unwrap().number = 6), Ok(2));
+    assert!(kept(|state| state.phone.number = 6).unwrap_err().contains("`x`"));
+    assert!(kept(|state| state.phone.calls = vec![2, 3]).unwrap_err().contains("`x`"));
+}
+
+#[test]
 fn a_text_may_name_its_struct_and_a_variant_or_a_decimal_does_not() {
     #[derive(Serialize, Deserialize)]
     enum Status {
