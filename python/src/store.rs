@@ -136,6 +136,17 @@ impl Store {
         Ok(Job::new(py, &self.0, async move { Ok(entry(&key, &registers.get(&key).await?)) }))
     }
 
+    /// Like `get`, within the time limit of the write that needs it.
+    fn read(&self, py: Python<'_>, to: (String, String), timeout: f64) -> PyResult<Job> {
+        let (name, key) = to;
+        let (registers, timeout) = (self.caller()?.registers::<Json>(&name), seconds(timeout)?);
+        Ok(Job::new(
+            py,
+            &self.0,
+            async move { Ok(entry(&key, &registers.read(&key).timeout(timeout).await?)) },
+        ))
+    }
+
     /// Sets a register, or removes it. The result is its new version.
     fn put(
         &self,

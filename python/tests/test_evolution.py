@@ -1,15 +1,18 @@
 """A deploy, a rollback and an upgrade lose no stored field."""
 
 import contextlib
+import itertools
 import json
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, make_dataclass, replace
+from datetime import date
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from clusterluck import CallFailed, Durable, Error, Log, Map, _registers
+from clusterluck import CallFailed, Durable, Error, Log, Map
 from clusterluck._unknown import Unknown
 from conftest import NodeOf
 
@@ -78,7 +81,8 @@ def test_a_rollback_keeps_what_its_class_lacks_and_an_upgrade_drops_it(deploy: D
         cart.history.append("filled")
 
     def change(cart: Cart) -> None:
-        cart.cents, cart.best = 5, replace(cart.best, count=10)
+        cart.cents, cart.best.count = 5, 10
+        cart.best = replace(cart.best)
         cart.items.insert(0, Item(20))
         for name, item in cart.stock.items(start="tea"):
             item.count += 1
@@ -164,10 +168,39 @@ def test_an_object_does_not_inherit_from_the_one_that_it_replaces() -> None:
         restored(lambda cart: cart.items.__setitem__(1, Item(7)))
 
 
-def test_a_register_keeps_the_fields_that_its_read_has_ignored() -> None:
-    read = _registers.remembered("kept", '["a", {"count": 1, "colour": "r"}, 7]', Item)
-    assert json.loads(_registers.dump("kept", "a", Item(2), Item, read.version)) == {"count": 2, "colour": "r"}
-    assert _registers.must_read("kept", "a", Item(2), None)
+def test_a_new_object_in_a_field_inherits_nothing() -> None:
+    unknown = Unknown()
+    cart = unknown.read({"best": {"count": 1, "colour": "r"}}, Cart)
+    cart.best = Item(7)
+    with pytest.raises(Error, match="has the field `colour`"):
+        unknown.restore(cart, {"stock"})
+
+
+def test_a_register_keeps_the_fields_that_its_writer_lacks(node_of: NodeOf, tmp_path: Path) -> None:
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
+        node.wait_for_store(PATIENCE)
+        old, new = node.registers("items", Item), node.registers("items", NewItem)
+        new.set("a", NewItem(1, "red"))
+        old.set("a", Item(2))
+        node.atomically([old.part("a").set(Item(3))])
+        old.set("a", Item(4), if_version=new.get("a").version)
+        old.set("a", Item(5), if_version=old.get("a").version)
+        assert new.get("a").value == NewItem(5, "red")
+
+
+def test_a_first_state_is_stored_if_it_has_the_time_or_one_of_few_values(deploy: Deploy) -> None:
+    sides = itertools.cycle("aaab")
+    coupons: dict[str, Callable[[], object]] = {
+        "coin": lambda: next(sides),
+        "constant": lambda: date(2001, 1, 1),
+        "date": date.today,
+        "seconds": lambda: int(time.time()),
+    }
+    SCRIPTS.append(lambda cart: cart.coupon)
+    with deploy(NewCart, begin=lambda key: NewCart(str(coupons[key]()))) as carts:
+        for key in coupons:
+            carts[key].call("script", timeout=PATIENCE)
+        assert list(carts.keys()) == ["coin", "date", "seconds"]
 
 
 @pytest.mark.parametrize(("of", "key"), [(float, 1.0), (str, "1"), (tuple[int, int], (1, 0))])

@@ -79,7 +79,8 @@ def test_a_rollback_keeps_the_fields_that_its_model_lacks(deploy: Deploy, older:
         cart.history.append("filled")
 
     def change(cart: Cart) -> None:
-        cart.total, cart.best = Decimal("1.50"), cart.best.model_copy(update={"count": 10})
+        cart.total, cart.best.count = Decimal("1.50"), 10
+        cart.best = cart.best.model_copy()
         cart.items.insert(0, Item(count=20))
         cart.named[7].count = 30
         cart.stock["tea"] = Item(count=40)

@@ -9,7 +9,7 @@ from clusterluck._durable import Missed, change
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT
 from clusterluck._reading import AsyncReader, StreamEvent
-from clusterluck._registers import Register, dump, expected, must_read, remembered
+from clusterluck._registers import Register, Write, expected, remembered
 from clusterluck._transactions import RegisterParts, ServerParts
 
 T = TypeVar("T")
@@ -181,9 +181,10 @@ class Registers(Generic[T]):
     ) -> int:
         """Sets a key, and returns its new version. Raises `Conflict` if a condition does not hold."""
         condition, options = expected(if_version, if_absent), (idempotency_key, timeout)
-        version = (await self.get(key)).version if must_read(self._name, key, value, condition) else condition
-        text = dump(self._name, key, value, self._of, version)
-        return int(await self._wait(self._store.put((self._name, key), text, condition, options).begin))
+        to = (self._name, key)
+        write = Write(to, value, self._of, condition)
+        text = write.merged(await self._wait(self._store.read(to, timeout).begin)) if write.must_read else write.text
+        return int(await self._wait(self._store.put(to, text, condition, options).begin))
 
     async def remove(
         self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT

@@ -142,7 +142,7 @@ class Caller(Base):
         `executed` says whether it may have committed. `idempotency_key` is as for a call, and also keeps a refusal.
         """
         transaction = Transaction(self._store, parts, idempotency_key, timeout)
-        return transaction.results(run(transaction.job))
+        return transaction.results(run(transaction.job(map(run, transaction.reads))))
 
     def wait_for_store(self, within: float) -> None:
         """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""

@@ -9,7 +9,7 @@ from clusterluck._collections import bounds
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT, Base
 from clusterluck._reading import Reader, StreamEvent
-from clusterluck._registers import Register, dump, expected, must_read, register, remembered
+from clusterluck._registers import Register, Write, expected, register, remembered
 from clusterluck._threads import this_thread
 from clusterluck._transactions import RegisterParts, ServerParts
 
@@ -206,9 +206,10 @@ class Registers(Generic[T]):
     ) -> int:
         """Sets a key, and returns its new version. Raises `Conflict` if a condition does not hold."""
         condition, options = expected(if_version, if_absent), (idempotency_key, timeout)
-        version = self.get(key).version if must_read(self._name, key, value, condition) else condition
-        text = dump(self._name, key, value, self._of, version)
-        return int(run(self._caller._store.put((self._name, key), text, condition, options)))
+        store, to = self._caller._store, (self._name, key)
+        write = Write(to, value, self._of, condition)
+        text = write.merged(run(store.read(to, timeout))) if write.must_read else write.text
+        return int(run(store.put(to, text, condition, options)))
 
     def remove(
         self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT

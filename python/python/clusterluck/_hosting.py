@@ -13,9 +13,11 @@ from typing import Any
 from clusterluck import _values
 from clusterluck._collections import Rows, running
 from clusterluck._coroutines import Coroutines
+from clusterluck._defaults import FirstStates, adds_time
 from clusterluck._errors import Error
 from clusterluck._handlers import Handlers, Method, Refused
 from clusterluck._quoting import shorten
+from clusterluck._registers import Write
 from clusterluck._stored import Loaded, StateClass, Stored
 
 RUNS_MAX = 8
@@ -99,7 +101,7 @@ class Turn:
 
     def set_register(self, registers: str, key: str, value: object) -> None:
         """Sets a key of the registers of that name, by a message as `send` does."""
-        self._add("register", [registers, key, _values.dump(value)])
+        self._add("register", [registers, key, Write((registers, key), value, Any, None).text])
 
     def remove_register(self, registers: str, key: str) -> None:
         """Removes a key of the registers of that name, by a message as `send` does."""
@@ -150,6 +152,7 @@ class HostedKind:
         self.handlers = Handlers(state.of, Turn, prefers_names=True)
         self._runs: Counter[tuple[str, Method]] = Counter()
         self._lock = threading.Lock()
+        self._first_states = FirstStates()
 
     def run(self, turn: Turn, stored: Stored | None, rows: Rows, tag: str, text: str) -> dict[str, object]:
         """Runs a handler, and returns all that is to be committed."""
@@ -194,13 +197,22 @@ class HostedKind:
         is_unchanged = (text, slots) == before and not rows.has_changed
         if is_unchanged and (stored is None or stored[1] != text):
             # A generated default, such as a random token, has to be stored: the next turn would get another.
-            is_unchanged = text == Loaded(self.state, turn.key, stored, rows).text()
+            is_unchanged = not self._may_vary(text, turn.key, stored, rows)
         return {
             "reply": _values.dump(reply),
             "state": None if is_unchanged else loaded.to_store(text, slots),
             "effects": turn._effects,
             "is_deleted": turn._is_deleted,
         }
+
+    def _may_vary(self, text: str, key: str, stored: Stored | None, rows: Rows) -> bool:
+        def again() -> str:
+            return Loaded(self.state, key, stored, rows).text()
+
+        if stored is None:
+            return self._first_states.may_vary(text, key, again)
+        # An earlier program cannot read a new version, so a mere read stores it only if it must.
+        return text != again() or (stored[0] == self.state.version and adds_time(text, stored[1]))
 
 
 def require_positive(**times: float) -> None:

@@ -4,7 +4,7 @@ from collections import OrderedDict
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from clusterluck import _values
+from clusterluck import _classes, _values
 from clusterluck._unknown import Unknown
 
 T = TypeVar("T")
@@ -37,37 +37,56 @@ def register(text: str, of: Any) -> Register[Any]:
     return Register(key, None if version == ABSENT else _values.read(value, of, f"the register {key!r}"), version)
 
 
-PARTLY_READ_MAX = 4096
+@dataclass(frozen=True)
+class _Read:
+    of: Any
+    version: int
+    unknown: Unknown
+    value: object
+    """It is kept only if it has unknown fields."""
 
-_partly_read = OrderedDict[tuple[str, str], tuple[Register[Any], Unknown]]()
-"""The last read of each register that had fields which its class lacks. A node sees only JSON, and cannot keep them."""
+
+READS_MAX = 4096
+
+_reads = OrderedDict[tuple[str, str], _Read]()
+"""The last read of each register, by its name and key. A write that is based on it needs no further one."""
 
 
 def remembered(name: str, text: str, of: Any) -> Register[Any]:
-    """Like `register`. It remembers the fields that the value's classes lack, for `dump`."""
+    """Like `register`. It remembers the fields that the value's classes lack, for a `Write`."""
     key, plain, version = _values.load(text)
     unknown = Unknown()
-    read = Register(key, None if version == ABSENT else unknown.read(plain, of, f"the register {key!r}"), version)
-    if unknown:
-        _partly_read[name, key] = read, unknown
-        if len(_partly_read) > PARTLY_READ_MAX:
-            _partly_read.popitem(last=False)
-    return read
+    value = None if version == ABSENT else unknown.read(plain, of, f"the register {key!r}")
+    _reads[name, key] = _Read(of, version, unknown, value if unknown else None)
+    if len(_reads) > READS_MAX:
+        _reads.popitem(last=False)
+    return Register(key, value, version)
 
 
-def must_read(name: str, key: str, value: object, version: int | None) -> bool:
-    """Whether the register has had unknown fields, and its last read is not what this write is based on."""
-    read, _ = _partly_read.get((name, key), (None, None))
-    return read is not None and type(read.value) is type(value) and _unknown(name, key, value, version) is None
+class Write:
+    """A new value, with the stored fields that its classes lack. A node sees only JSON, and cannot keep them."""
 
+    def __init__(self, to: tuple[str, str], value: object, of: Any, version: int | None) -> None:
+        self._of = of
+        self.text = _values.dump_as(value, of)
+        self.must_read = False
+        """Whether `text` may lack fields, so that `merged` takes its place."""
+        if version == ABSENT or next(_classes.outermost(value), None) is None:
+            return
+        read = _reads.get(to)
+        if read is None or not (read.value is value or (read.of, read.version) == (of, version)):
+            self.must_read = of is not Any
+        elif read.unknown:
+            self.text = read.unknown.restore(value)
 
-def dump(name: str, key: str, value: object, of: Any, version: int | None) -> str:
-    """A value in JSON, with the unknown fields of the version that it replaces."""
-    text = _values.dump_as(value, of)
-    unknown = _unknown(name, key, value, version)
-    return text if unknown is None else unknown.restore(value)
-
-
-def _unknown(name: str, key: str, value: object, version: int | None) -> Unknown | None:
-    read, unknown = _partly_read.get((name, key), (None, None))
-    return unknown if read is not None and (read.version == version or read.value is value) else None
+    def merged(self, stored: str) -> str:
+        """The text with the unknown fields of a register as it was read. A value of another type is replaced whole."""
+        _, plain, version = _values.load(stored)
+        if version == ABSENT:
+            return self.text
+        unknown = Unknown()
+        try:
+            unknown.read(plain, self._of)
+        except ValueError:
+            return self.text
+        return unknown.restore(_values.load(self.text, self._of)) if unknown else self.text

@@ -9,7 +9,7 @@ from clusterluck import _native, _values
 from clusterluck._errors import CallFailed, Refused
 from clusterluck._keys import Methods
 from clusterluck._quoting import shorten
-from clusterluck._registers import dump, expected, remembered
+from clusterluck._registers import Write, expected, remembered
 
 T = TypeVar("T")
 
@@ -24,6 +24,7 @@ class Part:
     _tag: str = ""
     _text: str | None = None
     _expected: int | None = None
+    _unmerged: Write | None = field(default=None, repr=False, compare=False)
 
 
 class ServerParts(Methods):
@@ -53,8 +54,10 @@ class RegisterParts(Generic[T]):
 
     def set(self, value: T, *, if_version: int | None = None, if_absent: bool = False) -> Part:
         """A write. Its result is the new version."""
-        text = dump(*self._to, value, self._of, if_version)
-        return Part("put", self._to, int, _text=text, _expected=expected(if_version, if_absent))
+        condition = expected(if_version, if_absent)
+        write = Write(self._to, value, self._of, condition)
+        unmerged = write if write.must_read else None
+        return Part("put", self._to, int, _text=write.text, _expected=condition, _unmerged=unmerged)
 
     def remove(self, *, if_version: int | None = None) -> Part:
         """A removal. Its result is `None`."""
@@ -75,8 +78,17 @@ class Transaction:
                     f"part {position} is {type(part).__name__}: write `kind.part(key).method(…)`, "
                     f"not `kind[key].method(…)`.{ran}"
                 )
-        described = [(part._verb, part._to, part._tag, part._text, part._expected) for part in self._parts]
-        self.job = store.atomically(described, (idempotency_key, timeout))
+        self._store, self._options = store, (idempotency_key, timeout)
+        self.reads = [store.read(part._to, timeout) for part in self._parts if part._unmerged]
+        """Of the registers that may have fields which their new values lack."""
+
+    def job(self, stored: Iterable[str]) -> _native.Job:
+        """The request. `stored` has the results of `reads`."""
+        described, registers = [], iter(stored)
+        for part in self._parts:
+            text = part._unmerged.merged(next(registers)) if part._unmerged else part._text
+            described.append((part._verb, part._to, part._tag, text, part._expected))
+        return self._store.atomically(described, self._options)
 
     def results(self, outcome: str) -> list[Any]:
         """The result of each part. Raises `Refused`."""

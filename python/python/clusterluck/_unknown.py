@@ -13,6 +13,10 @@ Path = tuple[str | int, ...]
 """The steps to a part of a value: a string for a field or a dictionary's key, and a number for an element."""
 
 
+class _Key(str):
+    """A step to the value of a dictionary. Unlike a field, it names that value."""
+
+
 class Unknown:
     """The unknown fields of one stored value. They stay with their object, or pass to a changed copy of it."""
 
@@ -55,23 +59,23 @@ class Unknown:
             if added and id(old) in self._fields:
                 raise Error(
                     f"a stored {type(old).__name__} has the field `{next(iter(self._fields[id(old)][1]))}`, which this "
-                    "program lacks, and it is unclear which new object keeps it: deploy the class that has the field"
+                    "program lacks, and it is unclear which new object keeps it: change the object in place, or "
+                    "deploy the class that has the field"
                 )
 
 
 def _is_copy(old: object, new: object, path: Path) -> bool:
-    """Whether nothing suggests that `new` stands for something else. The rules are those for structs in Rust."""
+    """Whether `new` stands for the same thing. Its key, its `id` or its texts must name it."""
     fields = {name: getattr(old, name) for name in _types.field_names(type(old)) or ()}
     kept = {name: value for name, value in fields.items() if value == getattr(new, name)}
     if fields.get("id") is not None:
         return "id" in kept
+    has_key = not path or isinstance(path[-1], _Key)
     if any(_may_name(name, value) for name, value in fields.items() if name not in kept):
-        return not path and any(value and not isinstance(value, bool | Enum) for value in kept.values())
-    if path and isinstance(path[-1], int):
-        first = next(iter(fields), "")
-        is_renumbered = type(fields.get(first)) is int and first not in kept
-        return any(_may_name(*field) for field in kept.items()) if is_renumbered else bool(kept)
-    return bool(kept) or len(fields) == 1 or any(type(value) is not int for value in fields.values())
+        return has_key and any(value and not isinstance(value, bool | Enum) for value in kept.values())
+    if has_key or any(_may_name(*field) for field in kept.items()):
+        return True
+    return all(value is None or isinstance(value, bool) for name, value in fields.items() if name not in kept)
 
 
 def _may_name(name: str, value: object) -> bool:
@@ -102,7 +106,7 @@ def _objects(value: Any, path: Path) -> Iterator[tuple[Path, Any]]:
             yield from _objects(getattr(value, name), (*path, name))
     elif isinstance(value, dict):
         for key, each in value.items():
-            yield from _objects(each, (*path, str(key)))
+            yield from _objects(each, (*path, _Key(key)))
     elif isinstance(value, list | tuple | set | frozenset):
         for index, each in enumerate(value):
             yield from _objects(each, (*path, index))
