@@ -13,7 +13,7 @@ use genserver::{
     System, Tagged, Wire,
 };
 
-use crate::collections::{Handle, Source, in_state};
+use crate::collections::{Handle, Source, StateKeys, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
 use crate::format::encoding;
@@ -122,7 +122,7 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
     }
 
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<Outcome, Exit>> {
-        self.poll_turn(context)
+        StateKeys::of::<S>().scope(|| self.poll_turn(context))
     }
 
     fn has_background(&self) -> bool {

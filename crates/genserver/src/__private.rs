@@ -6,6 +6,7 @@ pub use serde;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use crate::key_search::{AnyKeys, FieldOf, KeySearch, OrderedKeys, SearchField};
 use crate::read_back::ReadBack;
 
 #[diagnostic::on_unimplemented(

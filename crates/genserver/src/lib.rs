@@ -303,6 +303,7 @@ mod error;
 mod exit;
 mod introspect;
 mod json;
+mod key_search;
 mod locate;
 mod lock;
 #[cfg(feature = "macros")]

@@ -61,6 +61,10 @@ pub trait Wire: Serialize + DeserializeOwned + Send + 'static {
     /// Set by `#[derive(Wire)]`.
     #[doc(hidden)]
     const SKIPPED_DATA: crate::__private::SkippedData = crate::__private::SkippedData::Unknown;
+
+    /// Set by `#[derive(Wire)]`: passes the search to the type of each field.
+    #[doc(hidden)]
+    fn __search_fields(_search: &mut crate::__private::KeySearch) {}
 }
 
 macro_rules! plain {

@@ -8,6 +8,7 @@
 //! - `syntax`: helpers for types, names and spans
 
 mod hook;
+mod key_search;
 mod message;
 mod server;
 mod skipped;

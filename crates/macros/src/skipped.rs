@@ -2,24 +2,16 @@
 
 use proc_macro2::{TokenStream, TokenTree};
 use quote::{ToTokens, quote};
-use syn::{Attribute, Data, DeriveInput, Field};
+use syn::{Attribute, Data, DeriveInput, Field, Type};
 
 /// A variant of `SkippedData`.
 pub(crate) fn skipped_data(item: &DeriveInput) -> TokenStream {
-    let fields: Vec<&Field> = match &item.data {
-        Data::Struct(data) => data.fields.iter().collect(),
-        Data::Enum(data) => data.variants.iter().flat_map(|variant| &variant.fields).collect(),
-        Data::Union(_) => return quote!(Unknown),
-    };
+    let Some(fields) = fields(&item.data) else { return quote!(Unknown) };
     let (skipped, written): (Vec<_>, Vec<_>) =
         fields.into_iter().partition(|field| has_option(&field.attrs, &["skip", "skip_serializing"]));
     let is_data = |field: &Field| !mentions(field.ty.to_token_stream(), &|name| NO_DATA.contains(&name));
-    let may_skip = |field: &Field| {
-        has_option(&field.attrs, &["with", "serialize_with"])
-            || mentions(field.ty.to_token_stream(), &|name| {
-                !WRITTEN_WHOLE.split(' ').any(|known| known == name)
-            })
-    };
+    let may_skip =
+        |field: &Field| has_option(&field.attrs, &["with", "serialize_with"]) || !is_plain(&field.ty);
     if skipped.into_iter().any(is_data) {
         quote!(Some)
     } else if has_option(&item.attrs, &["into"]) {
@@ -29,6 +21,20 @@ pub(crate) fn skipped_data(item: &DeriveInput) -> TokenStream {
     } else {
         quote!(None)
     }
+}
+
+/// The fields of a struct, or of all variants. `None` for a union.
+pub(crate) fn fields(data: &Data) -> Option<Vec<&Field>> {
+    match data {
+        Data::Struct(data) => Some(data.fields.iter().collect()),
+        Data::Enum(data) => Some(data.variants.iter().flat_map(|variant| &variant.fields).collect()),
+        Data::Union(_) => None,
+    }
+}
+
+/// Whether it consists only of well-known types.
+pub(crate) fn is_plain(of: &Type) -> bool {
+    !mentions(of.to_token_stream(), &|name| !WRITTEN_WHOLE.split(' ').any(|known| known == name))
 }
 
 fn has_option(attributes: &[Attribute], options: &[&str]) -> bool {

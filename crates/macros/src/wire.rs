@@ -6,6 +6,7 @@ use syn::meta::ParseNestedMeta;
 use syn::parse::ParseBuffer;
 use syn::{Attribute, Data, DeriveInput, Error, Ident, LitInt, LitStr, Result, Type, parse_quote};
 
+use crate::key_search::search_fields;
 use crate::skipped::skipped_data;
 use crate::syntax::{Root, at, snake_case, without_self};
 
@@ -110,10 +111,12 @@ pub(crate) fn expand(item: &DeriveInput, root: Root) -> Result<TokenStream> {
         }
     });
     let skipped = skipped_data(item);
+    let search_fields = search_fields(&item.data, &genserver);
     Ok(quote_spanned! {span=>
         impl #parameters #genserver::Wire for #name #arguments #bounds {
             #identity
             const SKIPPED_DATA: #genserver::__private::SkippedData = #genserver::__private::SkippedData::#skipped;
+            #search_fields
         }
         #request
     })

@@ -15,6 +15,7 @@ use shards::{KeyHash, ShardMap};
 
 use super::merge::Merge;
 use crate::client::Client;
+use crate::collections::KeyTraits;
 use crate::error::Error;
 use crate::format::cursor;
 use crate::format::encoding::key_type::KeyType;
@@ -111,6 +112,16 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
         self.restart()
     }
 
+    /// Compares keys and bounds by their `PartialOrd`. Use it for keys that have their own order, such as versions.
+    ///
+    /// The rows of a [`Field`](crate::names::Field) do so anyway if `#[derive(Wire)]` sees its map.
+    pub fn by_partial_ord(self) -> Self
+    where
+        K: PartialOrd,
+    {
+        self.in_order(Order::of::<K>()).restart()
+    }
+
     /// Begins after the row of a [`cursor`](Self::cursor). That of another collection, index or store fails as [`Error::Invalid`].
     pub fn after(mut self, cursor: &str) -> Self {
         (self.start, self.last) = (Some(cursor.to_owned()), None);
@@ -168,6 +179,10 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
 
     pub(crate) fn in_order(self, order: Order) -> Self {
         Self { model: KeyModel::of::<K>(order), ..self }
+    }
+
+    pub(crate) fn with_traits(self, traits: &KeyTraits) -> Self {
+        Self { key_type: traits.key_type, ..self.in_order(traits.order) }
     }
 
     fn within(mut self, span: Result<Span, String>, list: fn(&mut Selection) -> &mut Vec<Span>) -> Self {

@@ -4,7 +4,7 @@ use std::any::type_name;
 use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
-use std::ops::{Deref, RangeBounds};
+use std::ops::RangeBounds;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::elements;
 use super::handle::Handle;
 use super::range::Rows;
+use super::state_keys::order_in_turn;
 use crate::format::encoding::keys::{self, KeyModel, Order};
 use crate::format::encoding::{self, ordered};
 use crate::format::rows::collections::Header;
@@ -32,6 +33,7 @@ use crate::format::rows::collections::Header;
 /// A range has the order of its keys' values, or fails. Some keys are not stored in that order, and at most 10,000 of those are sorted
 /// in memory. So wrap a `Decimal` in [`ByNumber`](crate::ByNumber) and a time with an offset in [`ByTime`](crate::ByTime), and use
 /// [`Descending`](crate::Descending) for `Reverse`. Variants sort in the order of their declaration, and are found under their aliases.
+/// A key's own `PartialOrd` is found by `#[derive(Wire)]` on the type that holds the map. Elsewhere, call [`Rows::by_partial_ord`].
 /// A key cannot be a struct, and has at most 1,024 encoded bytes.
 ///
 /// Changes commit with their turn. If an entry cannot be read or stored, the turn is rolled back and its caller gets the error.
@@ -41,10 +43,7 @@ use crate::format::rows::collections::Header;
 /// # Panics
 ///
 /// If it is used after a turn has taken it out of its state, or if it fails outside a turn.
-pub struct Map<K, V>(AnyMap<K, V>);
-
-/// A [`Map`] dereferences to this, so that it also has ranges if its keys lack `PartialOrd`.
-pub struct AnyMap<K, V> {
+pub struct Map<K, V> {
     handle: Handle,
     entries: PhantomData<fn() -> (K, V)>,
 }
@@ -143,6 +142,16 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         had
     }
 
+    /// The entries with keys in a range.
+    pub fn range(&self, keys: impl RangeBounds<K>) -> Rows<'_, K, V> {
+        Rows::in_range(&self.handle, order_in_turn::<K>(), &keys)
+    }
+
+    /// The entries whose key is a tuple that begins with this value, or with the elements of this tuple.
+    pub fn prefix<P: Serialize + ?Sized>(&self, first: &P) -> Rows<'_, K, V> {
+        Rows::with_prefix(&self.handle, order_in_turn::<K>(), first)
+    }
+
     /// Removes up to `limit` entries and returns them, in their stored order. It works even where ranges and lookups fail, so it can
     /// move the entries to a map with another type of key. Move a large map in several turns.
     pub async fn drain(&mut self, limit: usize) -> Vec<(K, V)> {
@@ -183,41 +192,9 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     }
 }
 
-impl<K: Serialize + DeserializeOwned + PartialOrd, V: Serialize + DeserializeOwned> Map<K, V> {
-    /// The entries with keys in a range. Keys without `PartialOrd` have this method too.
-    pub fn range(&self, keys: impl RangeBounds<K>) -> Rows<'_, K, V> {
-        Rows::in_range(&self.handle, Order::of::<K>(), &keys)
-    }
-
-    /// The entries whose key is a tuple that begins with this value, or with the elements of this tuple.
-    pub fn prefix<P: Serialize + ?Sized>(&self, first: &P) -> Rows<'_, K, V> {
-        Rows::with_prefix(&self.handle, Order::of::<K>(), first)
-    }
-}
-
-impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> AnyMap<K, V> {
-    /// As [`Map::range`], in the order that a derived `PartialOrd` would have.
-    pub fn range(&self, keys: impl RangeBounds<K>) -> Rows<'_, K, V> {
-        Rows::in_range(&self.handle, Order::AsWritten, &keys)
-    }
-
-    /// As [`Map::prefix`], in the order that a derived `PartialOrd` would have.
-    pub fn prefix<P: Serialize + ?Sized>(&self, first: &P) -> Rows<'_, K, V> {
-        Rows::with_prefix(&self.handle, Order::AsWritten, first)
-    }
-}
-
-impl<K, V> Deref for Map<K, V> {
-    type Target = AnyMap<K, V>;
-
-    fn deref(&self) -> &AnyMap<K, V> {
-        &self.0
-    }
-}
-
 impl<K, V> Default for Map<K, V> {
     fn default() -> Self {
-        Self(AnyMap { handle: Handle::new(EMPTY), entries: PhantomData })
+        Self { handle: Handle::new(EMPTY), entries: PhantomData }
     }
 }
 
@@ -229,19 +206,13 @@ impl<K, V> Serialize for Map<K, V> {
 
 impl<'de, K, V> Deserialize<'de> for Map<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self(AnyMap { handle: Handle::deserialize(deserializer, EMPTY)?, entries: PhantomData }))
+        Ok(Self { handle: Handle::deserialize(deserializer, EMPTY)?, entries: PhantomData })
     }
 }
 
 impl<K, V> fmt::Debug for Map<K, V> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Map").field("len", &self.len()).finish_non_exhaustive()
-    }
-}
-
-impl<K, V> fmt::Debug for AnyMap<K, V> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("AnyMap").finish_non_exhaustive()
     }
 }
 

@@ -12,6 +12,7 @@ mod log;
 mod map;
 pub(crate) mod owned;
 mod range;
+mod state_keys;
 
 pub(crate) use self::elements::with_form;
 pub use self::handle::is_named_form;
@@ -19,3 +20,4 @@ pub(crate) use self::handle::{Handle, Source, in_state};
 pub use self::log::Log;
 pub use self::map::Map;
 pub use self::range::Rows;
+pub(crate) use self::state_keys::{KeyTraits, StateKeys};

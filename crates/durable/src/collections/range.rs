@@ -68,6 +68,16 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Rows<'_, K, V> {
         Self { scan: None, ..self }
     }
 
+    /// Compares keys and bounds by their `PartialOrd`. Call it before the first row.
+    ///
+    /// A turn does so anyway if `#[derive(Wire)]` sees the map in its state. Use this for any other map whose keys have their own order.
+    pub fn by_partial_ord(self) -> Self
+    where
+        K: PartialOrd,
+    {
+        Self { model: KeyModel::of::<K>(Order::of::<K>()), scan: None, ..self }
+    }
+
     /// The next key and its value, or `None` at the end.
     pub async fn next(&mut self) -> Option<(K, V)> {
         self.read(PAGE_ROWS).await

@@ -38,7 +38,6 @@ mod sort_key;
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::ops::Deref;
 use std::sync::Arc;
 
 use genserver::{Cx, GenServer, Routes, Wire};
@@ -47,6 +46,7 @@ use serde::de::DeserializeOwned;
 
 pub use self::sort_key::SortKey;
 use crate::client::Client;
+use crate::collections::StateKeys;
 use crate::effects::emit_checked;
 use crate::format::encoding::keys::Order;
 use crate::indexes::function::Function;
@@ -119,7 +119,7 @@ impl<S: GenServer + Wire> Server<S> {
     /// The closure only gives the compiler the field's type. [`field!`](crate::field) writes both, unless serde renames the field.
     #[must_use]
     pub const fn field<C>(self, path: &'static str, _field: fn(&S) -> &C) -> Field<C> {
-        Field { kind: self.name, name: path, collection: PhantomData }
+        Field { kind: self.name, name: path, keys: StateKeys::of::<S>(), collection: PhantomData }
     }
 
     /// Finds the mistakes in a kind that [`declare`](Self::declare) would, without a node.
@@ -212,16 +212,13 @@ macro_rules! field {
 pub struct Field<C> {
     kind: &'static str,
     name: &'static str,
+    keys: StateKeys,
     collection: PhantomData<fn() -> C>,
 }
 
 /// Reads a [`Field`] of any key. No handler runs.
 #[derive(Debug)]
-pub struct FieldReader<C>(AnyReader<C>);
-
-/// A [`FieldReader`] dereferences to this, so that it also reads a map whose keys lack `PartialOrd`.
-#[derive(Debug)]
-pub struct AnyReader<C> {
+pub struct FieldReader<C> {
     servers: Durable<()>,
     field: Field<C>,
 }
@@ -230,29 +227,18 @@ impl<C> Name for Field<C> {
     type Handle = FieldReader<C>;
 
     fn handle(self, store: &Caller) -> FieldReader<C> {
-        FieldReader(AnyReader { servers: store.kind(self.kind), field: self })
+        FieldReader { servers: store.kind(self.kind), field: self }
     }
 }
 
-impl<C> Deref for FieldReader<C> {
-    type Target = AnyReader<C>;
-
-    fn deref(&self) -> &AnyReader<C> {
-        &self.0
-    }
-}
-
-impl<K: Serialize + DeserializeOwned + PartialOrd, V: DeserializeOwned> FieldReader<Map<K, V>> {
-    /// The entries of a key's map. Keys without `PartialOrd` have this method too.
+impl<K: DeserializeOwned, V: DeserializeOwned> FieldReader<Map<K, V>> {
+    /// The entries of a key's map.
     pub fn rows(&self, key: impl AsRef<str>) -> Query<K, V> {
-        self.servers.rows(key, self.field.name).with_exact_keys().in_order(Order::of::<K>())
-    }
-}
-
-impl<K: DeserializeOwned, V: DeserializeOwned> AnyReader<Map<K, V>> {
-    /// The entries of a key's map, in the order that a derived `PartialOrd` would have.
-    pub fn rows(&self, key: impl AsRef<str>) -> Query<K, V> {
-        self.servers.rows(key, self.field.name).in_order(Order::AsWritten)
+        let rows = self.servers.rows(key, self.field.name);
+        match self.field.keys.find::<K>() {
+            Some(traits) => rows.with_traits(&traits),
+            None => rows,
+        }
     }
 }
 

@@ -1,14 +1,16 @@
 //! Maps whose keys change their type in a deploy, or are not stored in their order.
 
 use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 use durable::macros::Wire;
-use durable::names::Server;
+use durable::names::{FieldReader, Server};
 use durable::{ByNumber, Error, Kind, Map};
 use rust_decimal::Decimal;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::builds::{Build, on_build};
@@ -250,5 +252,78 @@ fn a_map_has_the_order_that_its_keys_define() {
             let mut rows = store.get(durable::field!(priorities::BOARDS, rows)).rows("b");
             assert_eq!(keys(rows.take(1).await?), [Priority(9)]);
         })
+    });
+}
+
+#[test]
+fn ranges_are_called_by_path_with_a_key_that_lacks_partial_ord() {
+    on_build(1, lanes::build(), async |site| {
+        with_board!(site, lanes, |store, board| {
+            let key = (Lane::Slow, 1);
+            let mut map = Map::default();
+            map.insert(key, ()).await;
+            assert_eq!(keys(Map::range(&map, ..).take(9).await), [key]);
+            assert_eq!(keys(Map::prefix(&map, &Lane::Slow).take(9).await), [key]);
+            board.insert(vec![key]).await?;
+            let reader = store.get(durable::field!(lanes::BOARDS, rows));
+            assert_eq!(keys(FieldReader::<Map<_, _>>::rows(&reader, "b").take(9).await?), [key]);
+        })
+    });
+}
+
+#[test]
+fn any_range_can_ask_for_the_order_of_its_keys() {
+    on_build(1, priorities::build(), async |site| {
+        with_board!(site, priorities, |store, board| {
+            let all = [9, 5, 1].map(Priority);
+            board.insert(all.to_vec()).await?;
+            board.index(all.to_vec()).await?;
+            let boards = store.kind::<()>("boards");
+            let rows = boards.rows::<Priority, ()>("b", "rows");
+            assert_eq!(keys(rows.by_partial_ord().take(9).await?), all);
+            let index = boards.index("latest").range(all[1]..);
+            assert_eq!(keys(index.by_partial_ord().take(9).await?), all[1..]);
+            let mut map = Map::default();
+            for key in all {
+                map.insert(key, ()).await;
+            }
+            assert_eq!(keys(map.range(all[1]..).by_partial_ord().take(9).await), all[1..]);
+        })
+    });
+}
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Tree {
+    children: Vec<Self>,
+    leaves: BTreeMap<u8, Option<Box<Leaf<Priority>>>>,
+}
+
+#[derive(Serialize, Deserialize, Wire)]
+#[serde(bound = "")]
+struct Leaf<K: PartialOrd + Serialize + DeserializeOwned> {
+    rows: Map<K, ()>,
+}
+
+#[durable::macros::server]
+impl Tree {
+    async fn grow(&mut self, priorities: Vec<Priority>) -> Vec<Priority> {
+        let leaf = self.leaves.entry(0).or_default().insert(Box::new(Leaf { rows: Map::default() }));
+        for priority in priorities {
+            leaf.rows.insert(priority, ()).await;
+        }
+        keys(leaf.rows.range(..).take(9).await)
+    }
+}
+
+#[test]
+fn a_new_map_deep_in_a_recursive_state_has_the_order_of_its_keys() {
+    let build: Build = Arc::new(|app| Ok(app.spawn("trees", Kind::<Tree>::default()).map(drop)?));
+    on_build(1, build, async |site| {
+        site.with(async |store| {
+            let all = [9, 5, 1].map(Priority);
+            assert_eq!(store.kind::<Tree>("trees").key("t").grow(all.to_vec()).await?, all);
+            sim::Result::Ok(())
+        })
+        .await
     });
 }

@@ -404,7 +404,9 @@ impl Scan {
                         .any(|one| one.cause == Cause::Parsed && one.bytes.contains(&differs))
                 };
                 match seen.windows(2).any(|pair| is_parsed(pair[0], pair[1]) || is_parsed(pair[1], pair[0])) {
-                    true => Err(self.refusal("are stored as text, whose order may not be theirs", None)),
+                    true => {
+                        Err(self.refusal(PARSED, None) + ", and to sort them in memory, `by_partial_ord`")
+                    }
                     false => Ok(true),
                 }
             }
@@ -496,6 +498,7 @@ fn starting_with(start: &[u8]) -> Span {
     Span::new(Bytes::copy_from_slice(start), ordered::joined(&start[..last], &[start[last] + 1]))
 }
 
+const PARSED: &str = "are stored as text, whose order may not be theirs";
 const TOO_MANY: &str = "may not be stored in their order, and are too many to sort in memory";
 /// Reading and sorting this much takes some tens of milliseconds.
 const SORTED_ROWS_MAX: usize = 10_000;
