@@ -79,6 +79,15 @@ def test_a_typed_register_rejects_a_subclass(value: object, of: Any) -> None:
         _values.dump_as(value, of)
 
 
+def test_a_typed_register_rejects_a_scalar_that_an_earlier_member_of_its_union_takes() -> None:
+    day = date(2026, 2, 1)
+    cases: list[tuple[object, Any]] = [(day, str | date), ([b"a"], list[list[int] | bytes])]
+    for value, of in cases:
+        with pytest.raises(TypeError, match="earlier member"):
+            _values.dump_as(value, of)
+    assert _values.dump_as(day, date | str) == _values.dump_as(day, str) == '"2026-02-01"'
+
+
 def test_a_subclass_that_comes_back_is_kept() -> None:
     for value, of in [(INSURED, Insured | Parcel), (Box[Payment | Card](item=CARD), Box[Payment | Card])]:
         assert _values.load(_values.dump_as(value, of), of) == value

@@ -89,6 +89,17 @@ def parts(value: Any) -> list[tuple[Any, Any]]:
     return list(enumerate(value)) if isinstance(value, list | tuple | set | frozenset | deque) else []
 
 
+def scalar_types(value: object) -> Iterator[type]:
+    """The type of each key and value that has no parts, at any depth."""
+    inner = [part for _, part in parts(value)]
+    if isinstance(value, Mapping):
+        inner += value.keys()
+    if not inner:
+        yield type(value)
+    for part in inner:
+        yield from scalar_types(part)
+
+
 def _class_names(value: object) -> list[str]:
     return [type(value).__name__, *(name for _, part in parts(value) for name in _class_names(part))]
 

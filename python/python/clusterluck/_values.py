@@ -34,6 +34,8 @@ class InRows:
 class _Reading(threading.local):
     unknown: UnknownFields | None = None
     is_strict = False
+    preferred: type | None = None
+    """The member that a union tries first."""
 
 
 _reading = _Reading()
@@ -75,7 +77,24 @@ def dump_as(value: object, kind: Any) -> str:
         except ValueError as error:
             raise TypeError(f"the value could not be read back as its type: {error}") from None
         _classes.compare(value, reloaded, "the value")
+        _check_members(value, reloaded, text, kind)
     return text
+
+
+def _check_members(value: object, reloaded: object, text: str, kind: Any) -> None:
+    """Raises `TypeError` if a union has a member for a scalar, but an earlier member has taken it."""
+    if value == reloaded:
+        return
+    kept = Counter(_classes.scalar_types(reloaded))
+    for lost in (Counter(_classes.scalar_types(value)) - kept).keys() - {int}:  # it equals its float
+        outer, _reading.preferred = _reading.preferred, lost
+        try:
+            again = load(text, kind)
+        finally:
+            _reading.preferred = outer
+        if Counter(_classes.scalar_types(again))[lost] > kept[lost]:
+            name = lost.__name__
+            raise TypeError(f"a {name} would be read as an earlier member of its union: declare {name} first")
 
 
 def _check_classes(objects: list[Any]) -> None:
@@ -479,6 +498,9 @@ def _union(members: list[Any]) -> _Reader:
     for_others = [_lazily(member) for member in sorted(members, key=lambda member: member is Decimal)]
 
     def any_of(plain: Any, at: str) -> Any:
+        if _reading.preferred is not None and _reading.preferred in members:
+            with contextlib.suppress(ValueError):
+                return _reader(_reading.preferred)(plain, at)
         refused = []
         for reader in for_texts if isinstance(plain, str) else for_others:
             try:
