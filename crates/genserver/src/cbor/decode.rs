@@ -251,8 +251,14 @@ impl<'de> Decoder<'de> {
 
     #[inline]
     fn note(&mut self, note: impl FnOnce(&mut Outline)) {
-        if let Some(outline) = &mut self.outline {
+        // Only a rare reading has an outline. Its code must not keep the decoder from being inlined.
+        #[cold]
+        #[inline(never)]
+        fn apply(outline: &mut Outline, note: impl FnOnce(&mut Outline)) {
             note(outline);
+        }
+        if let Some(outline) = &mut self.outline {
+            apply(outline, note);
         }
     }
 

@@ -8,7 +8,7 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::numbers::Number;
 use super::{Depth, Error};
-use crate::remote::compact::mix;
+use crate::remote::compact::{hash, mix};
 
 /// A scalar or a compound in a value. Its hashes hold only within one process.
 #[derive(Clone, Copy)]
@@ -64,16 +64,19 @@ impl<'a, 'v> Walker<'a, 'v> {
     }
 
     /// The order of the calls does not count, because a flattened hash map has none.
+    #[inline]
     fn note(&mut self, fact: &str) {
         self.kind = self.kind.wrapping_add(hash(fact.as_bytes()));
     }
 
+    #[inline]
     fn end(mut self, fact: &str, number: Option<(Name, Number)>) -> Result<(), Error> {
         self.note(fact);
         (self.walk.visit)(Part { place: self.place, kind: self.kind, type_name: self.type_name, number });
         Ok(())
     }
 
+    #[inline]
     fn compound(mut self, name: &str, step: u64, counts_fields: bool) -> Result<Compound<'a, 'v>, Error> {
         self.note(name);
         Ok(Compound { walker: self, step, counts_fields })
@@ -81,17 +84,12 @@ impl<'a, 'v> Walker<'a, 'v> {
 }
 
 impl Compound<'_, '_> {
+    #[inline]
     fn note(&mut self, field: &str) {
         if self.counts_fields {
             self.walker.note(field);
         }
     }
-}
-
-fn hash(bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks();
-    let rest = rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte));
-    words.iter().fold(mix(rest, 0), |hash, word| mix(hash, u64::from_le_bytes(*word)))
 }
 
 macro_rules! numbers {

@@ -44,12 +44,18 @@ pub(crate) fn mix(one: u64, other: u64) -> u64 {
 /// It is never stored or sent. The compiler folds it for a constant.
 #[inline]
 pub(crate) fn hash(bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks::<8>();
-    let last = match bytes.last_chunk() {
-        Some(word) => u64::from_le_bytes(*word),
-        None => rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)),
-    };
-    words.iter().fold(mix(bytes.len() as u64, last), |hash, word| mix(hash, u64::from_le_bytes(*word)))
+    let length = bytes.len() as u64;
+    if let Some(last) = bytes.last_chunk::<16>() {
+        let add = |hash: u64, block: &[u8; 16]| {
+            let block = u128::from_le_bytes(*block);
+            mix(hash ^ block as u64, (block >> 64) as u64)
+        };
+        return bytes.as_chunks().0.iter().fold(add(mix(length, 0), last), add);
+    }
+    match bytes.first_chunk().zip(bytes.last_chunk()) {
+        Some((first, last)) => mix(mix(length, u64::from_le_bytes(*first)), u64::from_le_bytes(*last)),
+        None => mix(length, bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte))),
+    }
 }
 
 /// The shape of a scalar, from the name of the method that writes it.

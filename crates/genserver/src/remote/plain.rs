@@ -32,6 +32,13 @@ pub(crate) fn take_byte(bytes: &mut &[u8]) -> Option<u8> {
 
 #[inline]
 pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
+    match **bytes {
+        [0..0x80, ..] => take_byte(bytes).map(u64::from),
+        _ => take_long_number(bytes),
+    }
+}
+
+fn take_long_number(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = take_byte(bytes)?;

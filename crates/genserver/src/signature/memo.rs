@@ -10,27 +10,51 @@ use std::thread::LocalKey;
 
 use crate::remote::compact::{hash, mix};
 
-pub(super) struct Memo<V>(RefCell<HashMap<Key, V, BuildHasherDefault<Mixer>>>);
+pub(super) struct Memo<V> {
+    entries: RefCell<HashMap<Key, V, BuildHasherDefault<Mixer>>>,
+    /// The entry that was found last. A message is usually like the one before it.
+    last: RefCell<Option<(Key, V)>>,
+}
 
 /// A type, and a shape or the [`hash`] of a signature.
 type Key = (TypeId, u64);
 
-impl<V> Memo<V> {
+impl<V: Clone> Memo<V> {
     pub(super) const fn new() -> Self {
-        Self(RefCell::new(HashMap::with_hasher(BuildHasherDefault::new())))
+        Self {
+            entries: RefCell::new(HashMap::with_hasher(BuildHasherDefault::new())),
+            last: RefCell::new(None),
+        }
+    }
+
+    #[inline]
+    fn get(&self, key: Key) -> Option<V> {
+        if let Some((last, value)) = &*self.last.borrow()
+            && *last == key
+        {
+            return Some(value.clone());
+        }
+        self.search(key)
+    }
+
+    #[inline(never)]
+    fn search(&self, key: Key) -> Option<V> {
+        let value = self.entries.borrow().get(&key)?.clone();
+        self.last.replace(Some((key, value.clone())));
+        Some(value)
     }
 }
 
 #[inline]
 pub(super) fn get<V: Clone>(memo: &'static LocalKey<Memo<V>>, key: Key) -> Option<V> {
-    memo.try_with(|memo| memo.0.borrow().get(&key).cloned()).ok()?
+    memo.try_with(|memo| memo.get(key)).ok()?
 }
 
 #[cold]
 pub(super) fn insert<V>(memo: &'static LocalKey<Memo<V>>, key: Key, value: V) {
     // A thread that is ending needs no results.
     let _ending = memo.try_with(|memo| {
-        let mut entries = memo.0.borrow_mut();
+        let mut entries = memo.entries.borrow_mut();
         if entries.len() >= ENTRIES_MAX {
             entries.clear();
         }

@@ -125,11 +125,11 @@ impl<'de> Decoder<'de> {
     }
 }
 
-/// serde has no other way than its name to say that a type is its buffer.
+/// serde has no other way than its name to say that a type is its buffer. The compiler folds this to a constant.
 #[inline]
 pub(super) fn is_buffer<T>() -> bool {
     let name = type_name::<T>();
-    name.starts_with("serde") && name.trim_end_matches("<'_>").ends_with("Content")
+    name.starts_with("serde") && (name.ends_with("Content") || name.ends_with("Content<'_>"))
 }
 
 /// Notes that a type has rejected an item.
