@@ -95,7 +95,14 @@ struct CallRoutes<S: GenServer> {
     encoded: CallRoute<S>,
     json: CallRoute<S>,
     letter: CallLetter<S>,
-    returns_result: bool,
+    reply: ReplyType,
+}
+
+/// What is known of a call's reply before its handler runs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReplyType {
+    pub(crate) is_result: bool,
+    pub(crate) signature: signature::OfType,
 }
 
 /// For a cast alone, and for several that came together.
@@ -161,7 +168,8 @@ impl<S: GenServer> Routes<S> {
         if !returns_result && is_result(type_name::<New::Reply>()) {
             self.hiding_err = Some((Old::TAG, Old::VERSION));
         }
-        self.add::<Old>(Some(CallRoutes { encoded, json, letter, returns_result }), None)
+        let reply = ReplyType { is_result: returns_result, signature: signature::reply::of_reply::<Old>() };
+        self.add::<Old>(Some(CallRoutes { encoded, json, letter, reply }), None)
     }
 
     /// Accepts casts of the older message `Old`. Each is handled as a `New`.
@@ -208,9 +216,8 @@ impl<S: GenServer> Routes<S> {
         Some(self.routes.get(&(tag, version))?.cast.as_ref()?.many)
     }
 
-    /// With whether the reply is a `Result`.
-    pub(crate) fn call_letter(&self, tag: &str, version: u16) -> Option<(CallLetter<S>, bool)> {
-        self.routes.get(&(tag, version))?.call.as_ref().map(|call| (call.letter, call.returns_result))
+    pub(crate) fn call_letter(&self, tag: &str, version: u16) -> Option<(CallLetter<S>, ReplyType)> {
+        self.routes.get(&(tag, version))?.call.as_ref().map(|call| (call.letter, call.reply))
     }
 
     /// Also the message's name in the statistics.

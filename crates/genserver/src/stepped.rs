@@ -25,11 +25,11 @@ use crate::process::{Options, Process};
 use crate::remote::body::{self, Held};
 use crate::remote::refusal;
 use crate::resources::Resources;
-use crate::routes::ReplyForm;
+use crate::routes::{ReplyForm, ReplyType};
 use crate::runloop::contain;
 use crate::scope::{self, Scope};
 use crate::server::GenServer;
-use crate::signature::{self, Signature, Signatures};
+use crate::signature::{self, Mismatch, Signature, Signatures};
 use crate::system::System;
 use crate::taken::Taken;
 
@@ -88,7 +88,7 @@ impl Tagged {
 pub struct SteppedReply {
     call: netcore::Call,
     node: NodeId,
-    is_result: bool,
+    reply_type: ReplyType,
     signature: Signature,
 }
 
@@ -99,10 +99,23 @@ impl SteppedReply {
         &self.signature
     }
 
+    /// Checks the `body` that it has returned, for a layer that can still undo the call.
+    ///
+    /// # Errors
+    ///
+    /// A caller whose type is `expected` may be unable to read it. For example, it has an appended variant.
+    pub fn check(&self, body: &[u8], expected: &Signature) -> Result<(), Mismatch> {
+        // A type reads its own values, even if it does not write what it asks for.
+        if *(self.reply_type.signature)() == *expected.as_bytes() {
+            return Ok(());
+        }
+        signature::reply::check_value(body, self.signature.as_bytes(), expected.as_bytes())
+    }
+
     /// Whether the handler's reply has the type `Result`.
     #[must_use]
     pub fn is_result(&self) -> bool {
-        self.is_result
+        self.reply_type.is_result
     }
 }
 
@@ -242,7 +255,7 @@ impl<S: GenServer> Stepped<S> {
     ) -> Result<SteppedReply, JsonError> {
         let translated = self.translate(message, false)?;
         let Tagged { tag, version, body } = translated.as_ref().unwrap_or(message);
-        let (letter, is_result) =
+        let (letter, reply_type) =
             self.process.routes.call_letter(tag, *version).ok_or_else(|| unsupported(message))?;
         if let Some(core) = &mut self.core {
             core.cx.has_started_background = false;
@@ -258,7 +271,7 @@ impl<S: GenServer> Stepped<S> {
         Ok(SteppedReply {
             call,
             node: self.process.system.node().clone(),
-            is_result,
+            reply_type,
             signature: Signature::default(),
         })
     }

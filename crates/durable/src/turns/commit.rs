@@ -77,9 +77,8 @@ impl Active {
                     {
                         call.request.needs_receipt = false;
                     }
-                    let checked = reply
-                        .as_ref()
-                        .map_or(Ok(()), |reply| call.reply.signature().check_reply(reply, &call.expected));
+                    let checked =
+                        reply.as_ref().map_or(Ok(()), |reply| call.reply.check(reply, &call.expected));
                     let is_refused =
                         checked.map_err(Error::rolled_back).and_then(|()| refusals.judge(&reply));
                     let reply = reply.map(|reply| call.sign(reply));

@@ -186,7 +186,7 @@ pub(super) async fn ready_reply(
         }),
         Poll::Pending => Err(Error::rolled_back(NO_REPLY)),
     }?;
-    reply.signature().check_reply(&body, expected).map_err(Error::rolled_back)?;
+    reply.check(&body, expected).map_err(Error::rolled_back)?;
     Ok((body, reply.signature().clone()))
 }
 

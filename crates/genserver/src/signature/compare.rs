@@ -25,6 +25,8 @@ pub(super) struct Objections {
     pub(super) appended: Option<String>,
     /// A default could replace a value.
     pub(super) renamed: Option<String>,
+    /// The variants that `#[serde(other)]` would take, although they were not appended.
+    pub(super) caught: Vec<String>,
     /// Elements without names could change places.
     pub(super) swapped: Option<String>,
 }
@@ -37,17 +39,23 @@ pub(super) fn by_names(written: &Layout<'_>, read: &Layout<'_>) -> Objections {
     Walk::new(written, read, (written.root, read.root)).by_names()
 }
 
+pub(super) fn differ_only_in_names(written: &Layout<'_>, read: &Layout<'_>) -> bool {
+    let walk = Walk { ignores_names: true, ..Walk::new(written, read, (written.root, read.root)) };
+    walk.by_position().is_some_and(|agreement| agreement.appended.is_none())
+}
+
 /// Visits each pair of nodes once, so that it ends for recursive types.
 struct Walk<'a> {
     written: &'a Layout<'a>,
     read: &'a Layout<'a>,
     pending: Vec<(Id, Id)>,
     seen: BTreeSet<(Id, Id)>,
+    ignores_names: bool,
 }
 
 impl<'a> Walk<'a> {
     fn new(written: &'a Layout<'a>, read: &'a Layout<'a>, first: (Id, Id)) -> Self {
-        Self { written, read, pending: vec![first], seen: BTreeSet::from([first]) }
+        Self { written, read, pending: vec![first], seen: BTreeSet::from([first]), ignores_names: false }
     }
 
     fn push(&mut self, written: Id, read: Id) {
@@ -73,7 +81,7 @@ impl<'a> Walk<'a> {
                 (Kind::List, Kind::Bytes) if self.written[written.parts[0].of].kind == Kind::U8 => {}
                 (Kind::Enum, Kind::Enum) => {
                     for variant in &written.parts {
-                        match read.parts.iter().find(|other| variant.shares_name(other)) {
+                        match read.parts.iter().find(|other| self.is_same_part(variant, other)) {
                             Some(other) if other.index == variant.index => self.push(variant.of, other.of),
                             None if is_appended(variant, read) => {
                                 agreement.appended = Some(lacks_variant(variant))
@@ -82,7 +90,7 @@ impl<'a> Walk<'a> {
                         }
                     }
                 }
-                _ if have_same_parts(written, read) => self.push_parts(written, read),
+                _ if self.have_same_parts(written, read) => self.push_parts(written, read),
                 // A struct of one field has the bytes of a newtype. With equally many on both sides, the field was renamed.
                 _ => match wrappers(self.written, written_id).cmp(&wrappers(self.read, read_id)) {
                     std::cmp::Ordering::Greater => self.push(written.parts[0].of, read_id),
@@ -158,7 +166,16 @@ impl<'a> Walk<'a> {
                     && variant.index as usize + 1 >= read.parts.len()
                     && self.written[variant.of].kind == Kind::Bare => {}
                 None if is_appended(variant, read) => objections.appended = Some(lacks_variant(variant)),
-                None => objections.renamed = Some(lacks_variant(variant)),
+                None => {
+                    objections.renamed = Some(lacks_variant(variant));
+                    if read.is_open {
+                        let is_unknown =
+                            |name: &&str| !read.parts.iter().any(|other| other.names.contains(name));
+                        objections
+                            .caught
+                            .extend(variant.names.iter().copied().filter(is_unknown).map(str::to_owned));
+                    }
+                }
             }
         }
     }
@@ -172,15 +189,20 @@ impl<'a> Walk<'a> {
             |from| (0..read.len()).any(|to| agree(from, to) && (agree(to, from) || !agree(to, to)));
         (0..written.len()).any(|from| !agree(from, from) && has_moved(from))
     }
-}
 
-/// Names count only if both sides have them.
-fn have_same_parts(written: &Node<'_>, read: &Node<'_>) -> bool {
-    let is_record = |kind| matches!(kind, Kind::Bare | Kind::Unit | Kind::Tuple | Kind::Struct);
-    let have_names = written.kind.has_names() && read.kind.has_names();
-    (written.kind == read.kind || (is_record(written.kind) && is_record(read.kind)))
-        && written.parts.len() == read.parts.len()
-        && (!have_names || written.parts.iter().zip(&read.parts).all(|(one, other)| one.shares_name(other)))
+    /// Names count only if both sides have them.
+    fn have_same_parts(&self, written: &Node<'_>, read: &Node<'_>) -> bool {
+        let is_record = |kind| matches!(kind, Kind::Bare | Kind::Unit | Kind::Tuple | Kind::Struct);
+        let have_names = written.kind.has_names() && read.kind.has_names();
+        (written.kind == read.kind || (is_record(written.kind) && is_record(read.kind)))
+            && written.parts.len() == read.parts.len()
+            && (!have_names
+                || written.parts.iter().zip(&read.parts).all(|(one, other)| self.is_same_part(one, other)))
+    }
+
+    fn is_same_part(&self, one: &Part<'_>, other: &Part<'_>) -> bool {
+        if self.ignores_names { one.index == other.index } else { one.shares_name(other) }
+    }
 }
 
 /// How many structs or tuples of one field are nested here.

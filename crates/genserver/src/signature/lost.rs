@@ -57,6 +57,12 @@ pub(super) fn has_gained_field(sent: &[u8], own: &[u8]) -> bool {
     !paths(own).is_subset(&paths(sent))
 }
 
+/// How often a value has the bytes of this name.
+pub(super) fn occurrences(name: &str, cbor: &[u8]) -> usize {
+    let Ok(text) = cbor::encode(name) else { return 0 };
+    cbor.windows(text.len()).filter(|bytes| *bytes == text).count()
+}
+
 /// An entry of a map whose key is a text.
 struct Field<'a> {
     name: &'a str,

@@ -97,15 +97,6 @@ impl Signature {
         self.0.is_empty()
     }
 
-    /// Checks the reply `body`, which has this signature, for a layer that can still undo the call.
-    ///
-    /// # Errors
-    ///
-    /// A caller whose type is `expected` may be unable to read it. For example, it has an appended variant.
-    pub fn check_reply(&self, body: &[u8], expected: &Self) -> Result<(), Mismatch> {
-        reply::check_value(body, &self.0, &expected.0)
-    }
-
     /// The value `body`, which has this signature, with its names.
     #[doc(hidden)]
     #[must_use]

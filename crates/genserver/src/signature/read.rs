@@ -138,12 +138,21 @@ where
         return Ok(if role == Role::Message { value::decode_whole(body) } else { value::decode(body) }?);
     }
     let own = of_type::<T>();
-    if *own != *signature
-        && let Some(reason) = compare::by_names(&parse(signature)?, &parse(&own)?).swapped
-    {
+    if *own == *signature {
+        return from_cbor(named, role);
+    }
+    let objections = compare::by_names(&parse(signature)?, &parse(&own)?);
+    if let Some(reason) = objections.swapped {
         return Err(Failure::Doubtful(reason));
     }
-    from_cbor(named, role)
+    let value = from_cbor(named, role)?;
+    for variant in objections.caught {
+        let rewritten = cbor::encode_as(&value, cbor::Form::of(named))?;
+        if lost::occurrences(&variant, &rewritten) < lost::occurrences(&variant, named) {
+            return Err(Failure::Doubtful(format!("the reader has no variant `{}`", shortened(&variant))));
+        }
+    }
+    Ok(value)
 }
 
 fn from_cbor<T: Serialize + DeserializeOwned>(sent: &[u8], role: Role) -> Result<T, Failure> {

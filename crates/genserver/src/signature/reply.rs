@@ -43,7 +43,7 @@ pub(crate) fn check_type<M: Request>(expected: &[u8]) -> Result<Framing, Box<Mis
 }
 
 /// The same for one reply.
-pub(super) fn check_value(body: &[u8], signature: &[u8], expected: &[u8]) -> Result<(), Mismatch> {
+pub(crate) fn check_value(body: &[u8], signature: &[u8], expected: &[u8]) -> Result<(), Mismatch> {
     thread_local!(static VERDICTS: Memo<Result<Framing, Box<Mismatch>>> = const { Memo::new() });
     if signature == expected || signature.is_empty() || expected.is_empty() {
         return Ok(());
@@ -74,6 +74,10 @@ fn judge(signature: &[u8], expected: &[u8], what: Written) -> Result<Framing, Bo
             !agreement.is_reader_unknown && !agreement.is_writer_unknown && agreement.appended.is_none();
         return Ok(if is_certain { Framing::Plain } else { Framing::Signed });
     }
+    // With `rename(serialize = …)` a value has other names than its type. Only the caller can tell that from a change.
+    if what == Written::Value && compare::differ_only_in_names(&written, &read) {
+        return Ok(Framing::Signed);
+    }
     let objections = compare::by_names(&written, &read);
     let appended = objections.appended.filter(|_| what == Written::Value);
     match objections.swapped.or(objections.unfit).or(objections.renamed).or(appended) {
@@ -82,7 +86,7 @@ fn judge(signature: &[u8], expected: &[u8], what: Written) -> Result<Framing, Bo
     }
 }
 
-fn of_reply<M: Request>() -> OfType {
+pub(crate) fn of_reply<M: Request>() -> OfType {
     M::read_back().map_or(of_type_name::<M::Reply> as OfType, |read_back| read_back.signature)
 }
 

@@ -152,6 +152,21 @@ fn a_catch_all_takes_a_new_variant_but_no_renamed_one() {
     }
     assert_eq!(read_as(&New::Refunded), Some(Old::Other));
     assert_eq!(read_as::<Old>(&New::Settled), None);
+    // JSON makes the whole value travel with names.
+    let json = || serde_json::json!("Settled");
+    assert_eq!(read_as(&(New::Refunded, json())), Some((Old::Other, json())));
+    assert_eq!(read_as::<(Old, serde_json::Value)>(&(New::Settled, json())), None);
+}
+
+#[test]
+fn a_reply_may_be_written_under_other_names_than_it_is_read() {
+    types! {
+        #[serde(rename_all(serialize = "camelCase"))] struct User<T> { user_id: T, plan: Plan }
+        #[serde(rename_all(serialize = "lowercase"))] enum Plan { Free, Gold }
+    }
+    let (body, signature) = signed(&User { user_id: 1_u32, plan: Plan::Gold });
+    assert_eq!(reply::check_value(&body, &signature, &of_type::<User<u32>>()), Ok(()));
+    assert!(reply::check_value(&body, &signature, &of_type::<User<i32>>()).is_err());
 }
 
 #[test]
