@@ -4,7 +4,10 @@ use super::repo::{Breach, Repo};
 
 /// For a crate, its layers of modules from the bottom. A module that is not named here stands above them.
 const LAYERS: &[(&str, &[&[&str]])] = &[
-    ("durable", &[&["catalog", "error", "format", "schedule", "status", "sync", "version"], &["client"]]),
+    (
+        "durable",
+        &[&["build_id", "catalog", "error", "format", "schedule", "status", "sync", "version"], &["client"]],
+    ),
     (
         "workflow",
         &[

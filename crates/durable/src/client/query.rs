@@ -15,11 +15,10 @@ use shards::{KeyHash, ShardMap};
 
 use super::merge::Merge;
 use crate::client::Client;
-use crate::collections::KeyTraits;
 use crate::error::Error;
 use crate::format::cursor;
 use crate::format::encoding::key_type::KeyType;
-use crate::format::encoding::keys::{self, KeyModel, Order, Scan, Selection, Step};
+use crate::format::encoding::keys::{self, KeyModel, KeyTraits, Order, Scan, Selection, Step};
 use crate::format::encoding::{self, ordered};
 use crate::format::wire::{Operation, Table};
 

@@ -23,7 +23,7 @@ use crate::format::encoding::{defaults, forms};
 use crate::format::refusals::Refusals;
 use crate::format::registers::{Get, KIND_PREFIX, Keep, Put, Register};
 use crate::format::rows::Expiring;
-use crate::registers::value_type::ValueType;
+use crate::format::value_type::ValueType;
 use crate::version::Version;
 
 /// Keys with values of one type. Each key is linearizable, and a write is on a quorum of disks when it returns.

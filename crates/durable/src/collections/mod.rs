@@ -20,4 +20,4 @@ pub(crate) use self::handle::{Handle, Source, in_state};
 pub use self::log::Log;
 pub use self::map::Map;
 pub use self::range::Rows;
-pub(crate) use self::state_keys::{KeyTraits, StateKeys};
+pub(crate) use self::state_keys::StateKeys;

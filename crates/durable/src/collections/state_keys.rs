@@ -9,17 +9,11 @@ use serde::de::DeserializeOwned;
 
 use super::Map;
 use crate::format::encoding::key_type::KeyType;
-use crate::format::encoding::keys::{Class, KeyModel, Order};
+use crate::format::encoding::keys::{Class, KeyModel, KeyTraits, Order};
 
 /// The keys of the maps that `#[derive(Wire)]` sees in one type of state.
 #[derive(Clone, Copy)]
 pub(crate) struct StateKeys(fn(&'static str) -> Option<Box<dyn Any>>);
-
-/// What a type of key offers beyond `Deserialize`.
-pub(crate) struct KeyTraits {
-    pub(crate) order: Order,
-    pub(crate) key_type: KeyType,
-}
 
 impl StateKeys {
     pub(crate) const fn of<S: Wire>() -> Self {

@@ -7,4 +7,5 @@ pub(crate) mod refusals;
 pub(crate) mod registers;
 pub(crate) mod rows;
 pub(crate) mod signed;
+pub(crate) mod value_type;
 pub(crate) mod wire;

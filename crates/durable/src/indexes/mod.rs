@@ -134,7 +134,7 @@ pub(crate) fn plan(state: &State, (key, old): (&Key, &Entries), values: &Values)
     for (name, index) in state.indexes.of_kind(key.kind()) {
         match values.iter().find(|(known, _)| known == name) {
             Some((_, values)) => {
-                wanted.extend(values.iter().map(|value| (index.registered.id, value.clone())))
+                wanted.extend(values.iter().map(|value| (index.registered.id, value.clone())));
             }
             None => {
                 planned.writes.extend([(registration(key.kind(), name), None), dropped(&index.registered)]);

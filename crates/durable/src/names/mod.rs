@@ -49,9 +49,9 @@ use crate::client::Client;
 use crate::collections::StateKeys;
 use crate::effects::emit_checked;
 use crate::format::encoding::keys::Order;
+use crate::format::value_type::ValueType;
 use crate::indexes::function::Function;
 use crate::kind::AnyKind;
-use crate::registers::value_type::ValueType;
 use crate::{
     Caller, Durable, DurableCx, Events, Follower, Kind, Log, Map, Query, Registers, Service, SpawnError,
     Stream,

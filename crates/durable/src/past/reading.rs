@@ -126,7 +126,7 @@ fn spans(kind: &str, chosen: Chosen<'_>) -> Result<Vec<(Option<KeyHash>, Span)>,
                 match layout {
                     Layout::Plain => spans.push(after(&[])),
                     Layout::WithLength => {
-                        spans.extend((0..=KEY_BYTES_MAX).map(|length| after(&length.to_be_bytes())))
+                        spans.extend((0..=KEY_BYTES_MAX).map(|length| after(&length.to_be_bytes())));
                     }
                 }
             }

@@ -7,13 +7,13 @@ use genserver::Cx;
 use genserver::cbor::Form;
 use genserver::cbor::outline::Outline;
 
-use super::value_type::ValueType;
 use crate::effects::Effects;
 use crate::format::encoding::identity::Place;
 use crate::format::encoding::outlined::untyped_fields;
 use crate::format::encoding::unknown::Unknown;
 use crate::format::encoding::{Tree, decode};
 use crate::format::registers::{KIND_PREFIX, Keep, Put, Register};
+use crate::format::value_type::ValueType;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Obstacle {

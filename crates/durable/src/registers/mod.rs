@@ -2,7 +2,6 @@
 
 pub(crate) mod feed;
 mod keeping;
-pub(crate) mod value_type;
 
 use std::sync::atomic::Ordering;
 

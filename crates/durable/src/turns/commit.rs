@@ -32,6 +32,10 @@ use crate::reminders::items::Item;
 use crate::schedule;
 
 /// Why a server has a turn.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "most turns are calls, and a box would cost each an allocation"
+)]
 pub(super) enum Cause<'a> {
     /// It was loaded. `is_retry`: for an item that has failed.
     Init {

@@ -489,7 +489,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     ) -> Result<V::Value, Error> {
         // A variant has no name, and the size of its enum.
         self.note(|outline| {
-            outline.read_struct(Reading::Struct, fields, (!name.is_empty()).then(Layout::new::<V::Value>))
+            outline.read_struct(Reading::Struct, fields, (!name.is_empty()).then(Layout::new::<V::Value>));
         });
         let mut entries = self.entries(MAP, Some((name, fields)))?;
         let value = visitor.visit_map(&mut entries)?;

@@ -108,7 +108,7 @@ pub(crate) fn encode_signed<M: Wire>(
             let signature = signature::of_body(message, &body[start..], shape, signature::of_type::<M>)?;
             let reply = reply.map(|of_type| of_type());
             insert(body, start, |link| {
-                put_signatures(link, &signature, reply.as_deref().unwrap_or_default())
+                put_signatures(link, &signature, reply.as_deref().unwrap_or_default());
             });
         }
         Ok(())

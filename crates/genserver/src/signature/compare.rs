@@ -84,7 +84,7 @@ impl<'a> Walk<'a> {
                         match read.parts.iter().find(|other| self.is_same_part(variant, other)) {
                             Some(other) if other.index == variant.index => self.push(variant.of, other.of),
                             None if is_appended(variant, read) => {
-                                agreement.appended = Some(lacks_variant(variant))
+                                agreement.appended = Some(lacks_variant(variant));
                             }
                             _ => return None,
                         }
@@ -117,7 +117,8 @@ impl<'a> Walk<'a> {
                             Some(other) => self.push(field.of, other.of),
                             None if read.is_open => further = Some(field),
                             None => {
-                                objections.unfit = Some(format!("the reader has no field `{}`", shown(field)))
+                                objections.unfit =
+                                    Some(format!("the reader has no field `{}`", shown(field)));
                             }
                         }
                     }

@@ -103,7 +103,7 @@ fn fields(cbor: &[u8]) -> Option<Vec<Field<'_>>> {
                 stack.push(Open { items, done: 0, is_map, path, field: None });
                 continue;
             }
-            (_, None) => drop(stack.pop()?),
+            (_, None) => _ = stack.pop()?,
             _ => {}
         }
         // An item has ended, and with it each list or map whose last item it is.

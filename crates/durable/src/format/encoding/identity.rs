@@ -161,8 +161,14 @@ enum Role {
 fn role((name, value): &(Tree, Tree), typed: &Typed) -> Role {
     let name = name.name();
     match value {
-        Tree::Null | Tree::Some(_) | Tree::Bool(_) | Tree::List(_) | Tree::Map(_) => Role::None,
-        Tree::Unsigned(0) | Tree::F32(0) | Tree::F64(0) => Role::None,
+        Tree::Null
+        | Tree::Some(_)
+        | Tree::Bool(_)
+        | Tree::List(_)
+        | Tree::Map(_)
+        | Tree::Unsigned(0)
+        | Tree::F32(0)
+        | Tree::F64(0) => Role::None,
         Tree::Text(text) if text.is_empty() => Role::None,
         _ if name.ends_with("_id") || name.ends_with("Id") => Role::Name,
         Tree::Text(text) if super::defaults::date_of(text).is_some() => Role::Quantity,

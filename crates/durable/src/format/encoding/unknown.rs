@@ -421,7 +421,7 @@ impl<'a> Carry<'a> {
                 match new {
                     Tree::List(items) => items.iter_mut().for_each(|item| self.part(None, item, place)),
                     Tree::Map(entries) => {
-                        entries.iter_mut().for_each(|(_, value)| self.part(None, value, place))
+                        entries.iter_mut().for_each(|(_, value)| self.part(None, value, place));
                     }
                     _ => {}
                 }

@@ -22,6 +22,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 pub(crate) use self::scan::{Scan, Selection, Step};
 use self::trace::{Failure, Name, Part, Role, Trace};
+use super::key_type::KeyType;
 use super::sorting::{ByNumber, ByTime, Descending};
 use super::{Tree, Value, ordered};
 
@@ -32,6 +33,12 @@ pub(crate) struct KeyModel {
     pub(crate) class: Class,
     order: Order,
     trace: fn(&[u8]) -> Trace,
+}
+
+/// What a type of key offers beyond `Deserialize`.
+pub(crate) struct KeyTraits {
+    pub(crate) order: Order,
+    pub(crate) key_type: KeyType,
 }
 
 /// What the name of a type shows. Each class needs the checks of those before it.

@@ -38,7 +38,7 @@ impl ValueType {
     }
 
     /// A value as this type writes it.
-    pub(super) fn rewrite(self, system: &System, named: &[u8]) -> Option<Bytes> {
+    pub(crate) fn rewrite(self, system: &System, named: &[u8]) -> Option<Bytes> {
         system.scope(|| (self.rewrite)(named))
     }
 }
