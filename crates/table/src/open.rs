@@ -23,7 +23,7 @@ pub struct Open<T> {
 
 impl<T: Wire> Open<T> {
     pub(crate) fn new(tables: Tables, name: &str) -> Self {
-        Self { tables, name: name.to_owned(), copies: COPIES, readers: BTreeMap::new(), has_names: true }
+        Self { tables, name: name.to_owned(), copies: COPIES, readers: BTreeMap::new(), has_names: false }
     }
 
     /// The replication factor. Default 3. A smaller cluster keeps a replica on every node. After
@@ -39,11 +39,12 @@ impl<T: Wire> Open<T> {
         self
     }
 
-    /// Writes values without their field names. They take less memory, and releases before 0.1.4 can read them.
+    /// Writes values with their field names, so that a changed type reads them rightly or fails. They take more memory, and releases
+    /// before 0.1.4 cannot read them.
     ///
-    /// **A changed type may misread such a value**, so give it a new [version](Wire::VERSION) whenever its fields change.
-    pub fn without_field_names(mut self) -> Self {
-        self.has_names = false;
+    /// Without this, give the type a new [version](Wire::VERSION) whenever its fields change, or **it may misread earlier values**.
+    pub fn with_field_names(mut self) -> Self {
+        self.has_names = true;
         self
     }
 

@@ -311,3 +311,24 @@ const LAYOUT_MARK: u8 = 0xFF;
 const FIXED_TAGS: [&str; 8] = ["unit", "bool", "i64", "u64", "f64", "string", "bytes", "json"];
 /// Both forms count towards the limit of a turn, which a value alone may nearly fill.
 const NAMED_BYTES_MAX: usize = 256 << 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `wire.lock` does not see into a hand-written `Serialize`.
+    #[test]
+    fn a_put_has_these_bytes() {
+        let cases: [(&[u8], &[u8], &[u8]); 4] = [
+            (b"", b"", b"\x00\x01\x07"),
+            (b"n", b"", b"\x00\x01\x07\x01n"),
+            (b"", b"k", b"\x00\x01\x07\x00\x01k"),
+            (b"n", b"k", b"\x00\x01\x07\x01n\x01k"),
+        ];
+        for (names, keep, bytes) in cases {
+            let (names, keep) = (Names(Bytes::from_static(names)), Bytes::from_static(keep));
+            let put = Put { expected: Some(Version(7)), names, keep, ..Put::default() };
+            assert_eq!(&encode(&put)[..], bytes);
+        }
+    }
+}

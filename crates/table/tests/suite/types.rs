@@ -27,7 +27,15 @@ struct Changed {
 
 async fn read_as<R: Wire>(written: impl Wire) -> Result<R, TableError> {
     let tables = Tables::new(System::local(), None);
-    tables.table("values").open().await.expect("it opens").set("a", written).await.expect("it is stored");
+    tables
+        .table("values")
+        .with_field_names()
+        .open()
+        .await
+        .expect("it opens")
+        .set("a", written)
+        .await
+        .expect("it is stored");
     let read = tables.table("values").open().await.expect("it is open").get("a").await;
     tables.shutdown().await;
     Ok(read?.expect("it has a value"))
@@ -59,11 +67,11 @@ async fn a_type_that_cannot_read_its_own_names_loses_nothing() {
 #[tokio::test]
 async fn plain_types_and_values_without_names_have_the_bytes_of_earlier_releases() {
     let tables = Tables::new(System::local(), None);
-    let numbers = tables.table::<u64>("numbers").open().await.unwrap();
+    let numbers = tables.table::<u64>("numbers").with_field_names().open().await.unwrap();
     assert_eq!(numbers.encode(&90).unwrap(), [1, 90][..]);
-    let nameless = tables.table::<Of<u32>>("values").without_field_names().open().await.unwrap();
+    let nameless = tables.table::<Of<u32>>("values").open().await.unwrap();
     assert_eq!(nameless.encode(&Of(90)).unwrap(), [1, 90][..]);
-    let named = tables.table::<Of<u32>>("values").open().await.unwrap();
+    let named = tables.table::<Of<u32>>("values").with_field_names().open().await.unwrap();
     assert_eq!(named.decode(&Key::row("a").unwrap(), &[1, 90]).unwrap(), Of(90));
     tables.shutdown().await;
 }
