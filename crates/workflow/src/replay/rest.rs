@@ -52,7 +52,7 @@ impl Replay {
     }
 
     /// Returns whether there is one. It also withdraws the offers that the function has not taken.
-    fn ask_new_operations(&mut self) -> bool {
+    pub(super) fn ask_new_operations(&mut self) -> bool {
         let mut is_any = false;
         for wait in self.waits.values_mut() {
             match wait.stage {

@@ -1,8 +1,9 @@
 //! The state machine, driven by hand.
 
-use std::task::Poll;
+use std::task::{Poll, Waker};
 
 use super::*;
+use crate::format::failure::Failure;
 use crate::format::mark::Mark;
 use crate::format::policy::{Edition, Mode};
 use crate::format::target::Target;
