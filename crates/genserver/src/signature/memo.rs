@@ -95,5 +95,5 @@ impl Hasher for Mixer {
     }
 }
 
-/// More than the messages of a large program. A full memo starts again.
+/// More than the messages of a large program. A full memo is cleared.
 const ENTRIES_MAX: usize = 2_048;
