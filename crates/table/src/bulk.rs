@@ -8,12 +8,15 @@ use tokio::time::Instant;
 
 use crate::error::TableError;
 use crate::key::Key;
+use crate::proto::signed::{self, Signatures};
 use crate::proto::{Answer, Context, Copies, Entry, Found, Request, Select, Stage, Timed};
 use crate::scan::{WITHIN, occupied};
 use crate::table::Table;
 
 impl<T: Send + 'static> Table<T> {
     /// Reads about 256 KiB of the table at a quorum, without decoding its values.
+    ///
+    /// Each value includes the signature of its type, so that a changed type never misreads it. Releases before 0.1.5 cannot read such bytes.
     ///
     /// Begin with `None`, and continue with the page's `next` until that is `None`. Keys are ordered by [partition](Key::partition),
     /// row and field. The pages are no snapshot: a key that is written meanwhile has either its old or its new state.
@@ -27,7 +30,7 @@ impl<T: Send + 'static> Table<T> {
     /// # people.set("ada", "countess".into()).await?;
     /// let mut after = None;
     /// loop {
-    ///     let page = people.dump(after).await?;
+    ///     let page = people.dump_signed(after).await?;
     ///     for entry in page.entries {
     ///         archive.load(entry.key, entry.values).await?;
     ///     }
@@ -42,7 +45,7 @@ impl<T: Send + 'static> Table<T> {
     /// # Errors
     ///
     /// [`TableError`] if a partition has no quorum. It is safe to retry.
-    pub async fn dump(&self, mut after: Option<Key>) -> Result<Found, TableError> {
+    pub async fn dump_signed(&self, mut after: Option<Key>) -> Result<Found, TableError> {
         let (first, until) = (after.as_ref().map_or(0, Key::partition), Instant::now() + PAGE_TIME);
         let (mut entries, mut bytes) = (Vec::<Entry>::new(), 0);
         for partition in occupied(self.raw()).await.into_iter().filter(|partition| *partition >= first) {
@@ -66,7 +69,18 @@ impl<T: Send + 'static> Table<T> {
         Ok(Found { entries, next: None })
     }
 
-    /// Sets a key to encoded values, as [`dump`](Self::dump) returns them. Several values become concurrent ones.
+    /// Like [`dump_signed`](Self::dump_signed), without signatures. Every release reads these values, but a changed type may misread them.
+    ///
+    /// # Errors
+    ///
+    /// [`TableError`] if a partition has no quorum. It is safe to retry.
+    pub async fn dump(&self, after: Option<Key>) -> Result<Found, TableError> {
+        let mut page = self.dump_signed(after).await?;
+        Signatures::detach(&mut page.entries);
+        Ok(page)
+    }
+
+    /// Sets a key to encoded values, as a [dump](Self::dump_signed) returns them. Several values become concurrent ones.
     ///
     /// The values are not checked against the table's type. Each is written together with all before it, so the time is quadratic
     /// in their number.
@@ -103,12 +117,23 @@ impl<T: Send + 'static> Table<T> {
         self.raw().request_with(set, Stage::Whole, self.client.as_ref(), WITHIN).await.map(drop)
     }
 
-    /// Encodes a value as replicas store it.
+    /// Encodes a value as [`dump`](Self::dump) returns it.
     ///
     /// # Errors
     ///
     /// [`TableError::Unwritable`].
     pub fn encode(&self, value: &T) -> Result<Bytes, TableError> {
+        let mut encoded = self.encode_signed(value)?;
+        signed::take_signature(&mut encoded);
+        Ok(encoded)
+    }
+
+    /// Encodes a value as [`dump_signed`](Self::dump_signed) returns it.
+    ///
+    /// # Errors
+    ///
+    /// [`TableError::Unwritable`].
+    pub fn encode_signed(&self, value: &T) -> Result<Bytes, TableError> {
         self.codec().write(value).map_err(|reason| TableError::Unwritable { reason })
     }
 

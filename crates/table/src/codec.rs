@@ -6,9 +6,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use genserver::cbor::{self, Form};
 use genserver::signature::Signature;
-use genserver::{System, Wire};
+use genserver::{System, Wire, cbor};
 use serde::de::{Error as _, IgnoredAny};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -16,7 +15,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use thiserror::Error;
 
-use crate::proto::VALUE_BYTES_MAX;
+use crate::proto::signed;
 
 /// Encodes and decodes the values of a table. The encoding begins with the version of the type.
 pub(crate) struct Codec<T> {
@@ -27,46 +26,42 @@ pub(crate) struct Codec<T> {
 type Write<T> = dyn Fn(&T) -> Result<Bytes, String> + Send + Sync;
 type Read<T> = dyn Fn(&[u8]) -> Result<T, String> + Send + Sync;
 
-/// Reads the values of one version.
-pub(crate) type Reader<T> = fn(&System, &[u8]) -> Result<T, String>;
+/// Reads the values of one version, each by its signature.
+pub(crate) type Reader<T> = fn(&System, &[u8], &[u8]) -> Result<T, String>;
 
 /// A reader of values of an earlier type.
-pub(crate) fn upgrading<Old: Wire + Into<T>, T>(system: &System, value: &[u8]) -> Result<T, String> {
-    // Only a signed value is searched for the unknown fields of its flattened and tagged parts.
-    let signature = cbor::in_body(value).map_or_else(Signature::default, |_| Signature::of_type::<Old>());
-    system
-        .decode_signed::<Old>(value, &signature)
-        .map(Into::into)
-        .map_err(|mismatch| format!("it does not fit `{}`: {}", mismatch.expected, mismatch.reason))
-}
-
-/// A value with its field names, so that a changed type never misreads it. `None` if it has to stay as it is in `plain`.
-fn named<T: Wire>(system: &System, value: &T, plain: &[u8]) -> Option<Bytes> {
-    if is_fixed::<T>() || cbor::in_body(plain).is_some() || plain.len() > NAMED_BYTES_MAX {
-        return None;
-    }
-    let named = cbor::as_body(&cbor::encode_sorted(value, Form::Readable).ok()?);
-    let reads_back = || Some(system.encode_call(&system.decode::<T>(&named).ok()?).ok()? == plain);
-    (named.len() <= NAMED_BYTES_MAX && reads_back()?).then(|| named.into())
+pub(crate) fn upgrading<Old: Wire + Into<T>, T>(
+    system: &System,
+    value: &[u8],
+    signature: &[u8],
+) -> Result<T, String> {
+    let signature = match (signature, cbor::in_body(value)) {
+        // Only a signed value is searched for the unknown fields of its flattened and tagged parts.
+        ([], Some(_)) => Signature::of_type::<Old>(),
+        _ => Signature::from_bytes(signature),
+    };
+    system.decode_signed::<Old>(value, &signature).map(Into::into).map_err(|mismatch| mismatch.to_string())
 }
 
 impl<T: Wire> Codec<T> {
-    pub(crate) fn new(system: &System, mut readers: BTreeMap<u16, Reader<T>>, has_names: bool) -> Self {
+    pub(crate) fn new(system: &System, mut readers: BTreeMap<u16, Reader<T>>) -> Self {
         readers.insert(T::VERSION, upgrading::<T, T>);
         let (writing, reading) = (system.clone(), system.clone());
         let write = move |value: &T| {
-            let plain = writing.encode(value).map_err(|error| error.to_string())?;
-            let value = has_names.then(|| named(&writing, value, &plain)).flatten().unwrap_or(plain);
+            let (value, signature) = writing
+                .encode_stored_signed(value)
+                .map_err(|error| format!("`{}` cannot be encoded: {error}", T::TAG))?;
             let mut written = postcard::to_allocvec(&T::VERSION).expect("a number");
             written.extend_from_slice(&value);
-            Ok(written.into())
+            Ok(signed::join(written.into(), if is_fixed::<T>() { &[] } else { signature.as_bytes() }))
         };
         let read = move |written: &[u8]| {
+            let (written, signature) = signed::split(written);
             let (version, value) =
                 postcard::take_from_bytes::<u16>(written).map_err(|error| error.to_string())?;
             let reader = readers.get(&version);
             let reader = reader.ok_or_else(|| format!("it has version {version} of `{}`", T::TAG))?;
-            reader(&reading, value)
+            reader(&reading, value, signature)
         };
         Self { write: Box::new(write), read: Box::new(read) }
     }
@@ -190,9 +185,6 @@ fn is_fixed<T: Wire>() -> bool {
         tag => ["bool", "i64", "u64", "f64", "string", "bytes", "json"].contains(&tag),
     }
 }
-
-/// The version before it takes up to three bytes.
-const NAMED_BYTES_MAX: usize = VALUE_BYTES_MAX - 3;
 
 #[cfg(test)]
 mod tests {

@@ -18,12 +18,11 @@ pub struct Open<T> {
     name: String,
     copies: usize,
     readers: BTreeMap<u16, Reader<T>>,
-    has_names: bool,
 }
 
 impl<T: Wire> Open<T> {
     pub(crate) fn new(tables: Tables, name: &str) -> Self {
-        Self { tables, name: name.to_owned(), copies: COPIES, readers: BTreeMap::new(), has_names: false }
+        Self { tables, name: name.to_owned(), copies: COPIES, readers: BTreeMap::new() }
     }
 
     /// The replication factor. Default 3. A smaller cluster keeps a replica on every node. After
@@ -36,15 +35,6 @@ impl<T: Wire> Open<T> {
     /// Also reads values of an earlier version of the type. The next write of such a key stores the new version.
     pub fn upgrade<Old: Wire + Into<T>>(mut self) -> Self {
         self.readers.insert(Old::VERSION, upgrading::<Old, T>);
-        self
-    }
-
-    /// Writes values with their field names, so that a changed type reads them rightly or fails. They take more memory, and releases
-    /// before 0.1.4 cannot read them.
-    ///
-    /// Without this, give the type a new [version](Wire::VERSION) whenever its fields change, or **it may misread earlier values**.
-    pub fn with_field_names(mut self) -> Self {
-        self.has_names = true;
         self
     }
 
@@ -70,7 +60,7 @@ impl<T: Wire> Open<T> {
         let copies = copies.ok_or(OpenError::Copies { copies: self.copies })?;
         let settings = Settings { tag: T::TAG.to_owned(), copies };
         let system = self.tables.system().clone();
-        let codec = || Codec::new(&system, self.readers.clone(), self.has_names);
+        let codec = || Codec::new(&system, self.readers.clone());
         let codecs = (codec(), Codec::in_json(codec()));
         self.tables.open(self.name, settings, codecs).await
     }

@@ -238,7 +238,7 @@ impl<T: Send + 'static> Table<T> {
 
     pub(crate) fn write(&self, key: Result<Key, KeyError>, value: &T, replaces: Option<Context>) -> Set<T> {
         let request = key.map_err(Into::into).and_then(|key| {
-            let value = self.encode(value)?;
+            let value = self.encode_signed(value)?;
             Ok(Request::Set { key, value, expires_in: None, replaces, copies: Copies::default() })
         });
         Set(Operation::new(self.clone(), request, |_| Ok(())))
@@ -327,7 +327,7 @@ mod tests {
     async fn a_row_that_is_removed_in_part_may_have_changed() {
         let (events, mut inbox) = mpsc::channel(1);
         let system = System::local();
-        let codec = Codec::new(&system, BTreeMap::new(), true);
+        let codec = Codec::new(&system, BTreeMap::new());
         let here = Here(system.node().clone());
         let settings = Settings { tag: "string".to_owned(), copies: 1 };
         let raw =

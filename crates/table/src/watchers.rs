@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::key::Key;
 use crate::outbox::{Caller, Outbox};
+use crate::proto::signed::Signatures;
 use crate::proto::{Change, Entry};
 use crate::wire::{Changes, Watch};
 
@@ -111,7 +112,8 @@ impl Watcher {
             entries.push(entry);
         }
         self.unread_bytes -= bytes;
-        outbox.reply(caller, &Changes { entries, missed: std::mem::take(&mut self.missed) });
+        let signatures = Signatures::detach(&mut entries);
+        outbox.reply(caller, &(Changes { entries, missed: std::mem::take(&mut self.missed) }, signatures));
     }
 }
 

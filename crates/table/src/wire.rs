@@ -2,7 +2,7 @@
 //!
 //! Those are [cast](Cast) to the table's server name, and these are the bodies of calls to it. The reply to a `Request` is a
 //! `Result<Answer, Failure>`, the reply to `Fingerprints` a list of partitions with a fingerprint each. Each of these
-//! casts, calls and replies begins with an [`Envelope`].
+//! casts, calls and replies begins with an [`Envelope`]. A call or reply with values ends with their [signatures](crate::proto::signed).
 
 use bytes::Bytes;
 use netkernel::ServerName;

@@ -49,7 +49,7 @@ impl<R> Machine<R> {
         let value = siblings.values.into_iter().next().map(|sibling| sibling.value);
         let known_count = known.filter(|known| known.token == token).map_or(0, |known| known.count);
         let count = (known_count / CLAIM_COUNTS + 2).saturating_mul(CLAIM_COUNTS);
-        let value = value.filter(|value| value.is_present(self.now_ms())).map(|value| value.bytes);
+        let value = value.filter(|value| value.is_present(self.now_ms())).map(Value::into_signed);
         let claimed = Claimed { value, count };
         if running.stage != Stage::Whole || !self.rules.keep(Rule::ClaimsWriteBack) {
             return self.reply(running, Ok(Answer::Claimed(claimed)));
@@ -129,7 +129,7 @@ pub(super) fn claimed_write(
 ) -> (BTreeMap<Key, Clock>, Value) {
     let order = Some(Order { token, count, is_removed: value.is_none() });
     // Its order decides what it replaces.
-    (BTreeMap::from([(key, Clock::new())]), Value { bytes: value.unwrap_or_default(), expires_ms: 0, order })
+    (BTreeMap::from([(key, Clock::new())]), Value::of_signed(value.unwrap_or_default(), 0, order))
 }
 
 /// How many writes a holder can make between two claims.

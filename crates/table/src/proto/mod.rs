@@ -55,6 +55,8 @@ mod requests;
 mod rules;
 mod serving;
 mod siblings;
+#[doc(hidden)]
+pub mod signed;
 mod sources;
 mod status;
 mod storing;

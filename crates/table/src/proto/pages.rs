@@ -164,7 +164,7 @@ fn entry(key: Key, siblings: Siblings, now_ms: u64) -> Entry {
         siblings.values.into_iter().map(|sibling| sibling.value).filter(|value| value.is_present(now_ms));
     let values = live.map(|value| Timed {
         expires_in: (value.expires_ms > 0).then(|| Duration::from_millis(value.expires_ms - now_ms)),
-        value: value.bytes,
+        value: value.into_signed(),
     });
     Entry { key, values: values.collect(), context: Context(siblings.context) }
 }

@@ -11,6 +11,7 @@ use super::messages::Message;
 use super::pages::change;
 use super::placement::Placement;
 use super::siblings::Clock;
+use super::signed;
 use crate::key::Key;
 
 /// An input of the machine. `R` identifies the caller of a request.
@@ -182,7 +183,7 @@ impl Request {
     /// How many bytes it stores.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Set { value, .. } | Self::Put { value: Some(value), .. } => value.len(),
+            Self::Set { value, .. } | Self::Put { value: Some(value), .. } => signed::split(value).0.len(),
             Self::Read { .. } | Self::Remove { .. } | Self::Claim { .. } | Self::Put { value: None, .. } => 0,
         }
     }

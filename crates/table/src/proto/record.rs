@@ -12,7 +12,7 @@ use crate::key::Key;
 
 /// The values and context of one key, without the context that the replica's clock implies. Empty for a missing key.
 ///
-/// Cloning costs one reference count.
+/// The [signatures](super::signed) of its values follow, if any has one. Cloning costs one reference count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Record(Bytes);
@@ -40,11 +40,16 @@ impl Record {
             return Self::default();
         }
         let written = siblings.values.iter().map(|Sibling { dot, value }| {
-            let Value { bytes, expires_ms, order } = value;
+            let Value { bytes, expires_ms, order, .. } = value;
             Written { dot: *dot, expires_ms: *expires_ms, order: *order, bytes }
         });
         let parts = (beyond, siblings.fence, written.collect::<Vec<_>>());
-        let bytes = postcard::to_allocvec(&parts).expect("plain data can be written");
+        let mut bytes = postcard::to_allocvec(&parts).expect("plain data can be written");
+        let signatures = siblings.values.iter().map(|sibling| &sibling.value.signature);
+        if signatures.clone().any(|signature| !signature.is_empty()) {
+            bytes =
+                postcard::to_extend(&Vec::from_iter(signatures), bytes).expect("plain data can be written");
+        }
         // A copy of the exact size, because the record stays in memory.
         Self(Bytes::copy_from_slice(&bytes))
     }
@@ -59,8 +64,10 @@ impl Record {
         if self.is_empty() {
             return Ok(Siblings { context, ..Siblings::default() });
         }
-        let parts = postcard::from_bytes::<(Clock, u64, Vec<Written<'_>>)>(&self.0);
-        let (beyond, fence, written) = parts.map_err(|_| BadRecord)?;
+        let parts = postcard::take_from_bytes::<(Clock, u64, Vec<Written<'_>>)>(&self.0);
+        let ((beyond, fence, written), rest) = parts.map_err(|_| BadRecord)?;
+        let signatures: Vec<&[u8]> =
+            if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest).map_err(|_| BadRecord)? };
         context.merge(&beyond);
         let mut values: Vec<Sibling> = Vec::with_capacity(written.len());
         for Written { dot, expires_ms, order, bytes } in written {
@@ -68,7 +75,9 @@ impl Record {
                 return Err(BadRecord);
             }
             context.witness(dot);
-            values.push(Sibling { dot, value: Value { bytes: self.0.slice_ref(bytes), expires_ms, order } });
+            let signature = self.0.slice_ref(signatures.get(values.len()).copied().unwrap_or_default());
+            let value = Value { bytes: self.0.slice_ref(bytes), signature, expires_ms, order };
+            values.push(Sibling { dot, value });
         }
         Ok(Siblings { context, fence, values })
     }
@@ -177,3 +186,20 @@ impl TryFrom<Bytes> for Dots {
 
 /// Written first in each head. The records belong to the same format.
 pub(super) const FORMAT: u8 = 1;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_has_the_bytes_of_earlier_releases_before_its_signatures() {
+        let record = |signature: &'static str| {
+            let mut siblings = Siblings::default();
+            let value = Value { bytes: "v".into(), signature: signature.into(), ..Value::default() };
+            siblings.insert(Dot::new(CopyId(1), 1).unwrap(), value);
+            Record::new(&siblings, &Clock::new()).into_bytes()
+        };
+        assert!(record("").ends_with(b"\x01v"));
+        assert_eq!(record("s"), [&record("")[..], b"\x01\x01s"].concat());
+    }
+}

@@ -404,7 +404,7 @@ impl<R> Running<R> {
     fn value(&mut self, time_ms: impl Fn(Duration) -> u64) -> Option<Value> {
         let Request::Set { value, expires_in, .. } = &mut self.request else { return None };
         let expires_ms = expires_in.map_or(0, |left| time_ms(self.began.saturating_add(left)));
-        Some(Value { bytes: std::mem::take(value), expires_ms, order: None })
+        Some(Value::of_signed(std::mem::take(value), expires_ms, None))
     }
 
     /// Records a node's answer. Returns whether it was outstanding.

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use vclock::{ActorCodec, CausalContext, Dot, Input, Malformed, VClock};
 
+use super::signed;
+
 /// The id in the events that a replica writes. It is random, and is lost with the replica.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CopyId(pub(super) u64);
@@ -24,6 +26,8 @@ pub(super) struct Sibling {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Value {
     pub(super) bytes: Bytes,
+    /// Empty if its type needs none, or if a release up to 0.1.4 has passed it on.
+    pub(super) signature: Bytes,
     /// When it expires, in milliseconds by the clock of the node that has it. 0 if it never does.
     pub(super) expires_ms: u64,
     /// Set for the value of a guarded key.
@@ -130,6 +134,17 @@ impl Siblings {
 }
 
 impl Value {
+    /// A value as a request has it.
+    pub(super) fn of_signed(mut bytes: Bytes, expires_ms: u64, order: Option<Order>) -> Self {
+        let signature = signed::take_signature(&mut bytes);
+        Self { bytes, signature, expires_ms, order }
+    }
+
+    /// The value as an answer has it.
+    pub(super) fn into_signed(self) -> Bytes {
+        signed::join(self.bytes, &self.signature)
+    }
+
     /// Whether a reader sees it: it has not expired, and does not mark a removal.
     pub(super) fn is_present(&self, now_ms: u64) -> bool {
         self.is_live(now_ms) && self.order.is_none_or(|order| !order.is_removed)
@@ -176,7 +191,8 @@ mod tests {
                 siblings.context.witness(dot);
                 if is_live || order.is_some() {
                     let bytes = format!("{id}/{count}").into();
-                    siblings.insert(dot, Value { bytes, expires_ms: 0, order });
+                    let signature = if count % 2 == 0 { id.to_string().into() } else { Bytes::new() };
+                    siblings.insert(dot, Value { bytes, signature, expires_ms: 0, order });
                 }
             }
             siblings

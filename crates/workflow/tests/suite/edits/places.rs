@@ -223,7 +223,7 @@ async fn from_the_index(store: &Store, at: usize) -> Read {
 
 async fn through_a_table(item: writer::Item) -> Read {
     let tables = Tables::new(System::local(), None);
-    tables.table("items").with_field_names().open().await?.set("a", item).await?;
+    tables.table("items").open().await?.set("a", item).await?;
     let read = tables.table::<reader::Item>("items").open().await?.get("a").await;
     tables.shutdown().await;
     Ok(read?.map(|item| item.json()))
