@@ -1,5 +1,6 @@
 //! A session with the target node of a command.
 
+use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
@@ -128,9 +129,9 @@ impl Session {
             ClientError::Call { source: CallError::Timeout { .. }, .. } => anyhow!(
                 "`{node}` did not answer `{command}` within {within:?}: it is busy or unreachable; increase --timeout"
             ),
-            ClientError::Call { source: CallError::LinkDown, .. } => anyhow!(
-                "the connection to `{node}` broke during `{command}`, which may have been executed: check before you retry"
-            ),
+            ClientError::Call { source: CallError::LinkDown, .. } => {
+                anyhow::Error::new(BrokenConnection { node: node.to_string(), command: command.to_owned() })
+            }
             ClientError::Call { source: CallError::TooLarge { max, .. }, .. } => {
                 anyhow!(
                     "the request exceeds the limit of {max} bytes per message on `{node}`: send less data at once"
@@ -141,6 +142,33 @@ impl Session {
             }
             other => other.into(),
         }
+    }
+}
+
+/// The outcome of a command is unknown.
+#[derive(Debug)]
+struct BrokenConnection {
+    node: String,
+    command: String,
+}
+
+impl fmt::Display for BrokenConnection {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { node, command } = self;
+        write!(
+            formatter,
+            "the connection to `{node}` broke during `{command}`, which may have been executed: check before you retry"
+        )
+    }
+}
+
+impl std::error::Error for BrokenConnection {}
+
+/// The error of commands that change nothing. It does not warn that they may have been executed.
+pub(crate) fn without_effect(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast::<BrokenConnection>() {
+        Ok(broken) => anyhow!("the connection to `{}` broke: repeat the command", broken.node),
+        Err(error) => error,
     }
 }
 

@@ -55,6 +55,8 @@ pub struct TableValue {
     pub expires_ms: Option<u64>,
     /// The id of the [`UploadValue`] that has brought the bytes instead.
     pub upload: Option<u64>,
+    /// The signature of a stored encoding. Empty if it has none.
+    pub signature: Vec<u8>,
 }
 
 /// Sets a batch of distinct keys at a quorum. Nothing is written unless all records are valid.
@@ -127,7 +129,7 @@ impl TableValue {
     /// A value with its remaining TTL in milliseconds.
     #[must_use]
     pub fn new(bytes: Vec<u8>, expires_ms: Option<u64>) -> Self {
-        Self { bytes, expires_ms, upload: None }
+        Self { bytes, expires_ms, upload: None, signature: Vec::new() }
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use control::{DumpTable, Failure, LoadTable, TableLoaded, TablePage, TableRecord, TableValue, UploadValue};
-use table::proto::{self, Entry, Timed, VALUE_BYTES_MAX};
+use table::proto::{self, Entry, Timed, VALUE_BYTES_MAX, signed};
 use table::{Json, Key, PARTITIONS, Table, TableError};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::commands::{check_exact, failed, key_of, table_key, unread};
 
 pub(super) async fn dump(table: &Table<Json>, asked: &DumpTable) -> Result<TablePage, Failure> {
-    let found = table.dump(asked.after.as_ref().map(key_of).transpose()?).await.map_err(unread)?;
+    let found = table.dump_signed(asked.after.as_ref().map(key_of).transpose()?).await.map_err(unread)?;
     let mut page = TablePage::default();
     page.tag = table.settings().tag.clone();
     page.records =
@@ -30,12 +30,15 @@ fn record(
     as_json: bool,
 ) -> Result<TableRecord, Failure> {
     let value = |Timed { value, expires_in }: &Timed| {
-        let bytes = if as_json {
-            table.decode(key, value).map_err(unread)?.to_string().into_bytes()
-        } else {
-            value.to_vec()
-        };
-        Ok(TableValue::new(bytes, expires_in.map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX))))
+        let expires_ms = expires_in.map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+        if as_json {
+            let json = table.decode(key, value).map_err(unread)?;
+            return Ok(TableValue::new(json.to_string().into_bytes(), expires_ms));
+        }
+        let (bare, signature) = signed::split(value);
+        let mut stored = TableValue::new(bare.to_vec(), expires_ms);
+        stored.signature = signature.to_vec();
+        Ok(stored)
     };
     Ok(TableRecord::new(table_key(key), values.iter().map(value).collect::<Result<_, Failure>>()?))
 }
@@ -77,16 +80,20 @@ fn validate(table: &Table<Json>, record: TableRecord, as_json: bool) -> Result<(
     let value = |value: TableValue| {
         let expires_in = value.expires_ms.map(Duration::from_millis);
         if !as_json {
-            return Ok(Timed { value: value.bytes.into(), expires_in });
+            return Ok(Timed { value: signed::join(value.bytes.into(), &value.signature), expires_in });
         }
         let text = String::from_utf8(value.bytes).map_err(|error| error.to_string())?;
         let json = text.parse::<Json>().map_err(|error| error.to_string())?;
         check_exact(table, &key, &json)?;
-        Ok(Timed { value: table.encode(&json).map_err(|error| error.to_string())?, expires_in })
+        Ok(Timed { value: table.encode_signed(&json).map_err(|error| error.to_string())?, expires_in })
     };
     let values: Vec<Timed> = record.values.into_iter().map(value).collect::<Result<_, String>>()?;
     // Their sum is not checked: after a partition a key can exceed the limit, and that must not block the rest of its backup.
-    match values.iter().map(|timed| timed.value.len()).find(|bytes| *bytes > VALUE_BYTES_MAX) {
+    match values
+        .iter()
+        .map(|timed| signed::split(&timed.value).0.len())
+        .find(|bytes| *bytes > VALUE_BYTES_MAX)
+    {
         Some(bytes) => Err(proto::Failure::TooLarge { bytes }.to_string()),
         None => Ok((key, values)),
     }

@@ -14,7 +14,7 @@ use clusterluck::netkernel::host;
 
 use super::documents::{Incomplete, Loaded, Saved};
 use super::lines::{Encoding, Reader, Writer};
-use crate::client::Session;
+use crate::client::{Session, without_effect};
 use crate::output::{Answer, Progress};
 use crate::output_file::OutputFile;
 use crate::render::text::{brief, count, printable};
@@ -38,7 +38,8 @@ pub(super) async fn save(session: &Session, table: &str, path: &Path, encoding: 
         })
         .await?
     };
-    let keys = saved.await.with_context(|| format!("{} was not written", path.display()))?;
+    let keys =
+        saved.await.map_err(without_effect).with_context(|| format!("{} was not written", path.display()))?;
     let text = format!("wrote {} keys to {}", count(keys), printable(&path.to_string_lossy()));
     Ok(Answer::new(Saved { keys }, text))
 }
@@ -108,7 +109,7 @@ pub(super) async fn load(
         );
         pass(true).run(&file).await
     };
-    checked.await.with_context(unwritten)?;
+    checked.await.map_err(without_effect).with_context(unwritten)?;
     let again = if may_overwrite { "repeat the command" } else { "repeat the command with --overwrite" };
     let loaded =
         pass(false).run(&file).await.with_context(|| format!("only some keys may be written; {again}"))?;
@@ -231,7 +232,8 @@ impl Pass<'_> {
             self.encoding == Encoding::Stored || values <= IMPORT_VALUES_MAX,
             r#"line {line}: the key has {values} concurrent values, and the limit is {IMPORT_VALUES_MAX}. A list is one value: write "values":[[1,2,3]]. To copy a key that has so many, use `backup` and `restore`"#
         );
-        let bytes = names + record.values.iter().map(|value| value.bytes.len()).sum::<usize>();
+        let bytes = names
+            + record.values.iter().map(|value| value.bytes.len() + value.signature.len()).sum::<usize>();
         if values == 1 || (values <= SHARED_VALUES_MAX && bytes <= SHARED_BYTES_MAX) {
             return self.push(record, line, bytes).await.with_context(|| format!("line {line}"));
         }

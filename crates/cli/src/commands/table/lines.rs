@@ -9,6 +9,9 @@
 //!
 //! A backup has the same lines between a header and a trailer, with the stored encoding of each value in base64. Each line ends with
 //! a tab and an XXH3 checksum that is seeded with the checksum before it. So a changed, missing or moved line is found where it is.
+//!
+//! If a key's values have signatures, those follow as further values that have expired at time 0. Earlier releases skip such values,
+//! and would reject a new field.
 
 use std::io::{BufRead, Read, Write};
 
@@ -100,14 +103,18 @@ impl<W: Write> Writer<W> {
     pub(super) fn record(&mut self, record: TableRecord, now_ms: u64) -> Result<()> {
         let expiry = |value: &TableValue| value.expires_ms.map(|left_ms| now_ms.saturating_add(left_ms));
         let mut expires_at_ms: Vec<_> = record.values.iter().map(expiry).collect();
-        if expires_at_ms.iter().all(Option::is_none) {
-            expires_at_ms.clear();
-        }
         let value = |value: &TableValue| match self.encoding {
             Encoding::Json => Ok(str::from_utf8(&value.bytes)?.parse()?),
             Encoding::Stored => Ok(Json::text(&STANDARD.encode(&value.bytes))),
         };
-        let values = record.values.iter().map(value).collect::<Result<_>>()?;
+        let mut values: Vec<Json> = record.values.iter().map(value).collect::<Result<_>>()?;
+        if record.values.iter().any(|value| !value.signature.is_empty()) {
+            values.extend(record.values.iter().map(|value| Json::text(&STANDARD.encode(&value.signature))));
+            expires_at_ms.resize(values.len(), SIGNATURE_EXPIRY);
+        }
+        if expires_at_ms.iter().all(Option::is_none) {
+            expires_at_ms.clear();
+        }
         let line = Line {
             row: record.key.row.into(),
             field: record.key.field.map(Into::into),
@@ -194,7 +201,13 @@ impl<R: BufRead> Reader<R> {
             let expires_at_ms = expires_at_ms.get(index).copied().flatten();
             Ok(TableValue::new(bytes, expires_at_ms.map(|at_ms| at_ms.saturating_sub(now_ms))))
         };
-        let values = values.iter().enumerate().map(value).collect::<Result<_>>()?;
+        let mut values: Vec<TableValue> = values.iter().enumerate().map(value).collect::<Result<_>>()?;
+        if self.encoding == Encoding::Stored && expires_at_ms.last() == Some(&SIGNATURE_EXPIRY) {
+            let signatures = values.split_off(values.len() / 2);
+            for (value, signature) in values.iter_mut().zip(signatures) {
+                value.signature = signature.bytes;
+            }
+        }
         Ok(Some(TableRecord::new(TableKey { row: row.into(), field: field.map(Into::into) }, values)))
     }
 
@@ -232,6 +245,7 @@ fn parse<T: DeserializeOwned>(json: &str) -> Result<T> {
 }
 
 const FORMAT: u32 = 1;
+const SIGNATURE_EXPIRY: Option<u64> = Some(0);
 const MAGIC: &[u8] = br#"{"clusterluck_backup":"#;
 const TRAILER: &str = r#"{"end":true}"#;
 /// The JSON of a value of 4 MiB can be several times as large.
@@ -276,6 +290,18 @@ mod tests {
             assert_eq!(read(&written(encoding), encoding, 1_000), Ok(records()));
             assert_eq!(read(&written(encoding), encoding, 9_000).unwrap()[1].values[1].expires_ms, Some(0));
         }
+    }
+
+    #[test]
+    fn a_backup_keeps_signatures_as_expired_values() {
+        let mut record = records().remove(1);
+        record.values[0].signature = b"s".to_vec();
+        let mut file = Vec::new();
+        let mut writer = Writer::new(&mut file, Encoding::Stored, "people", "person", 1_000).unwrap();
+        writer.record(record.clone(), 1_000).unwrap();
+        writer.finish().unwrap();
+        assert!(String::from_utf8_lossy(&file).contains(r#""cw==",""],"expires_at_ms":[null,1500,0,0]}"#));
+        assert_eq!(read(&file, Encoding::Stored, 1_000), Ok(vec![record]));
     }
 
     #[test]
