@@ -44,6 +44,32 @@ pub trait Unread<R> {
 
 impl<R> Unread<R> for ReplyOf<R> {}
 
+/// Two values. `(&&pair).__differ()` uses `PartialEq` if `T` has it, and otherwise compares their variants.
+#[derive(Debug)]
+pub struct Pair<'a, T>(pub &'a T, pub &'a T);
+
+pub trait Compare {
+    fn __differ(&self) -> bool;
+}
+
+impl<T: PartialEq> Compare for &Pair<'_, T> {
+    fn __differ(&self) -> bool {
+        // A NaN differs from itself.
+        self.0 != self.1 && self.0.eq(self.0)
+    }
+}
+
+impl<T> Compare for Pair<'_, T> {
+    fn __differ(&self) -> bool {
+        std::mem::discriminant(self.0) != std::mem::discriminant(self.1)
+    }
+}
+
+#[must_use]
+pub fn comparing<R>(read_back: Option<ReadBack<R>>, differ: fn(&R, &R) -> bool) -> Option<ReadBack<R>> {
+    Some(ReadBack { differ, ..read_back? })
+}
+
 /// Whether a type holds data that serde does not write. A kept `ReplyTo` or `Timer` is no data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SkippedData {

@@ -309,6 +309,7 @@ mod lock;
 #[cfg(feature = "macros")]
 pub mod macros;
 mod mailbox;
+mod memo;
 mod message;
 pub mod methods;
 mod monitor;

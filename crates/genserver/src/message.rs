@@ -65,6 +65,12 @@ pub trait Wire: Serialize + DeserializeOwned + Send + 'static {
     /// Set by `#[derive(Wire)]`: passes the search to the type of each field.
     #[doc(hidden)]
     fn __search_fields(_search: &mut crate::__private::KeySearch) {}
+
+    /// Set by the macros: whether a field is known to differ. serde shows no difference between untagged variants of one type.
+    #[doc(hidden)]
+    fn __differs_from(&self, _other: &Self) -> bool {
+        false
+    }
 }
 
 macro_rules! plain {

@@ -5,21 +5,27 @@ use std::fmt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::cbor::Error;
+use crate::cbor::{Differ, Error};
 use crate::remote::value::{self, Purpose};
 use crate::signature::{self, OfType};
 use crate::system::System;
 
 /// Lets a server decode its own reply, to find out whether that needs field names. See [`Request::read_back`](crate::Request::read_back).
 pub struct ReadBack<R> {
-    pub(crate) append: fn(&mut Vec<u8>, &R, &System) -> Result<u64, Error>,
+    pub(crate) append: Append<R>,
+    pub(crate) differ: Differ<R>,
     pub(crate) signature: OfType,
 }
+
+type Append<R> = fn(&mut Vec<u8>, &R, Differ<R>, &System) -> Result<u64, Error>;
 
 impl<R: Serialize + DeserializeOwned + 'static> Default for ReadBack<R> {
     fn default() -> Self {
         Self {
-            append: |body, reply, system| value::append(body, reply, Purpose::Send, Some(system)),
+            differ: |_, _| false,
+            append: |body, reply, differ, system| {
+                value::append(body, reply, differ, Purpose::Send, Some(system))
+            },
             signature: signature::of_type::<R>,
         }
     }

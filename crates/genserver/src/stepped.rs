@@ -29,7 +29,7 @@ use crate::routes::{ReplyForm, ReplyType};
 use crate::runloop::contain;
 use crate::scope::{self, Scope};
 use crate::server::GenServer;
-use crate::signature::{self, Mismatch, Signature, Signatures};
+use crate::signature::{self, Mismatch, SignReply, Signature, Signatures};
 use crate::system::System;
 use crate::taken::Taken;
 
@@ -93,7 +93,7 @@ pub struct SteppedReply {
 }
 
 impl SteppedReply {
-    /// The signature of the reply to a [signed call](Stepped::stage_signed_call), once it was ready. Empty for JSON.
+    /// The signature of the reply to a [signed call](Stepped::stage_signed_call), once it was ready. Empty for JSON, and for a bare reply.
     #[must_use]
     pub fn signature(&self) -> &Signature {
         &self.signature
@@ -106,7 +106,7 @@ impl SteppedReply {
     /// A caller whose type is `expected` may be unable to read it. For example, it has an appended variant.
     pub fn check(&self, body: &[u8], expected: &Signature) -> Result<(), Mismatch> {
         // A type reads its own values, even if it does not write what it asks for.
-        if *(self.reply_type.signature)() == *expected.as_bytes() {
+        if self.signature.is_empty() || *(self.reply_type.signature)() == *expected.as_bytes() {
             return Ok(());
         }
         signature::reply::check_value(body, self.signature.as_bytes(), expected.as_bytes())
@@ -241,16 +241,23 @@ impl<S: GenServer> Stepped<S> {
         callers: &Callers,
         message: &Tagged,
         signatures: &Signatures,
+        sign_reply: SignReply,
         timeout: Duration,
     ) -> Result<SteppedReply, JsonError> {
-        self.stage(callers, message, Some(signatures).filter(|_| signature::is_signed(&message.tag)), timeout)
+        let form = if sign_reply == SignReply::Always { ReplyForm::Signed } else { ReplyForm::Plain };
+        self.stage(
+            callers,
+            message,
+            signature::is_signed(&message.tag).then_some((signatures, form)),
+            timeout,
+        )
     }
 
     fn stage(
         &mut self,
         callers: &Callers,
         message: &Tagged,
-        signatures: Option<&Signatures>,
+        signatures: Option<(&Signatures, ReplyForm)>,
         timeout: Duration,
     ) -> Result<SteppedReply, JsonError> {
         let translated = self.translate(message, false)?;
@@ -263,7 +270,7 @@ impl<S: GenServer> Stepped<S> {
         let is_json = translated.is_some() && tag != JsonRequest::TAG;
         let call = netcore::Call::local(timeout, |responder| {
             let (body, form) = match signatures {
-                Some(signatures) => (Held::with(signatures, body), ReplyForm::Signed),
+                Some((signatures, form)) => (Held::with(signatures, body), form),
                 None => (Held::of(body, body), if is_json { ReplyForm::Json } else { ReplyForm::Plain }),
             };
             self.turn = Turn::Staged(letter(&self.process, body, callers.chain(), responder, form));

@@ -7,6 +7,7 @@
 //! - `wire`: `#[derive(Wire)]`, and the tags and versions that both macros share
 //! - `syntax`: helpers for types, names and spans
 
+mod compare;
 mod hook;
 mod key_search;
 mod message;

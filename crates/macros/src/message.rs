@@ -153,12 +153,14 @@ impl Message {
             }
         });
         if let Some(identity) = &self.identity {
+            let differs_from = crate::compare::of_fields(names.iter().zip(&types), &genserver);
             let names = names.iter().map(|name| name.unraw().to_string());
             items.push(quote_spanned! {self.span()=>
                 impl #genserver::Wire for #name {
                     #identity
                     const ARGUMENTS: ::core::option::Option<&'static [&'static str]> =
                         ::core::option::Option::Some(&[#(#names),*]);
+                    #differs_from
                 }
             });
         }

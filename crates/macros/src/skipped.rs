@@ -2,7 +2,7 @@
 
 use proc_macro2::{TokenStream, TokenTree};
 use quote::{ToTokens, quote};
-use syn::{Attribute, Data, DeriveInput, Field, Type};
+use syn::{Attribute, Data, DeriveInput, Field};
 
 /// A variant of `SkippedData`.
 pub(crate) fn skipped_data(item: &DeriveInput) -> TokenStream {
@@ -33,16 +33,16 @@ pub(crate) fn fields(data: &Data) -> Option<Vec<&Field>> {
 }
 
 /// Whether it consists only of well-known types.
-pub(crate) fn is_plain(of: &Type) -> bool {
+pub(crate) fn is_plain(of: &impl ToTokens) -> bool {
     !mentions(of.to_token_stream(), &|name| !WRITTEN_WHOLE.split(' ').any(|known| known == name))
 }
 
-fn has_option(attributes: &[Attribute], options: &[&str]) -> bool {
+pub(crate) fn has_option(attributes: &[Attribute], options: &[&str]) -> bool {
     let mut of_serde = attributes.iter().filter(|attribute| attribute.path().is_ident("serde"));
     of_serde.any(|attribute| mentions(attribute.to_token_stream(), &|name| options.contains(&name)))
 }
 
-fn mentions(tokens: TokenStream, is_wanted: &dyn Fn(&str) -> bool) -> bool {
+pub(crate) fn mentions(tokens: TokenStream, is_wanted: &dyn Fn(&str) -> bool) -> bool {
     tokens.into_iter().any(|token| match token {
         TokenTree::Ident(name) => is_wanted(&name.to_string()),
         TokenTree::Group(group) => mentions(group.stream(), is_wanted),

@@ -6,6 +6,7 @@ use syn::meta::ParseNestedMeta;
 use syn::parse::ParseBuffer;
 use syn::{Attribute, Data, DeriveInput, Error, Ident, LitInt, LitStr, Result, Type, parse_quote};
 
+use crate::compare;
 use crate::key_search::search_fields;
 use crate::skipped::skipped_data;
 use crate::syntax::{Root, at, snake_case, without_self};
@@ -111,12 +112,14 @@ pub(crate) fn expand(item: &DeriveInput, root: Root) -> Result<TokenStream> {
         }
     });
     let skipped = skipped_data(item);
+    let differs_from = compare::of_item(item, &genserver);
     let search_fields = search_fields(&item.data, &genserver);
     Ok(quote_spanned! {span=>
         impl #parameters #genserver::Wire for #name #arguments #bounds {
             #identity
             const SKIPPED_DATA: #genserver::__private::SkippedData = #genserver::__private::SkippedData::#skipped;
             #search_fields
+            #differs_from
         }
         #request
     })
@@ -126,8 +129,11 @@ pub(crate) fn expand(item: &DeriveInput, root: Root) -> Result<TokenStream> {
 pub(crate) fn read_back(genserver: &impl ToTokens) -> TokenStream {
     quote! {
         fn read_back() -> ::core::option::Option<#genserver::ReadBack<Self::Reply>> {
-            use #genserver::__private::Unread as _;
-            #genserver::__private::ReplyOf::<Self::Reply>::read_back()
+            use #genserver::__private::{Compare as _, Unread as _};
+            #genserver::__private::comparing::<Self::Reply>(
+                #genserver::__private::ReplyOf::<Self::Reply>::read_back(),
+                |__one, __other| (&&#genserver::__private::Pair(__one, __other)).__differ(),
+            )
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Marks a text that is no string, such as an id, for a writer that cannot read its value back.
+//! Marks a text that is no string, such as an id, for a reader whose variants the writer does not know.
 //!
 //! The mark is a length of eight bytes. CBOR allows that, so any release reads the same text. This one also checks that an
 //! untagged enum does not take it for a `String`. That depends only on the types, so one text of each is marked.
@@ -6,7 +6,16 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
+
+use super::{Form, decode, encode_unread};
+
+/// The encoding `plain` of a value with marks, for a later build that has reordered its variants. `None` if it needs none.
+pub fn with_marks<T: Serialize + DeserializeOwned>(value: &T, plain: &[u8]) -> Option<Vec<u8>> {
+    let marked = encode_unread(value, Form::of(plain)).ok()?;
+    (marked.len() != plain.len() && decode::<T>(&marked).is_ok()).then_some(marked)
+}
 
 /// Writes one of the [marked texts](super::Ignored::marked) with its mark, for a copy that lacks the type.
 #[derive(Debug, Clone, Copy)]

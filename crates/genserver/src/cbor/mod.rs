@@ -18,6 +18,7 @@ mod order;
 #[doc(hidden)]
 pub mod outline;
 mod parts;
+mod refusals;
 #[cfg(feature = "cbor")]
 mod unknown_field;
 mod variants;
@@ -28,6 +29,7 @@ use std::fmt;
 use bytes::Bytes;
 use netcore::input::quote::shortened;
 
+pub(crate) use self::decode::is_buffer;
 #[doc(hidden)]
 pub use self::decode::outline_of;
 pub use self::decode::{decode, decode_grown, decode_noting_hash_order};
@@ -35,7 +37,7 @@ pub use self::decode::{decode, decode_grown, decode_noting_hash_order};
 pub use self::encode::encode_unread;
 pub use self::encode::{encode, encode_as, encode_sorted};
 #[doc(hidden)]
-pub use self::marks::Marked;
+pub use self::marks::{Marked, with_marks};
 #[doc(hidden)]
 pub use self::order::fingerprint;
 pub(crate) use self::order::{exact_length, is_hashed, needs_sorting, sort_items};
@@ -44,9 +46,9 @@ pub(crate) use self::unknown_field::unknown_argument;
 #[cfg(feature = "cbor")]
 #[doc(hidden)]
 pub use self::unknown_field::unknown_field;
-pub(crate) use self::variants::Symmetry;
+pub(crate) use self::variants::{Differ, Symmetry, check_read_back, digest};
 #[doc(hidden)]
-pub use self::variants::{Variants, check_variants, check_variants_in};
+pub use self::variants::{Variants, check_variants, check_variants_in, check_variants_of};
 use crate::message::Wire;
 use crate::remote::body;
 use crate::remote::value::Purpose;
@@ -99,6 +101,13 @@ pub struct Ignored {
     map_keys: Vec<u8>,
     /// serde has chosen the type of a part by its contents, as for an untagged enum. So that may not be the type that was written.
     pub may_differ: bool,
+    /// It has an untagged enum outside any tagged or flattened part.
+    #[doc(hidden)]
+    pub has_untagged: bool,
+    /// The name of such an enum that has two variants for the same items.
+    twins: Option<&'static str>,
+    /// The type has discarded an error, as a flattened `Option` does, and an untagged enum beyond its first variant.
+    pub(crate) has_recovered: bool,
     /// The texts that their writer has marked as no strings, in the parts that were read without their types.
     #[doc(hidden)]
     pub marked: BTreeSet<String>,
@@ -176,13 +185,14 @@ impl Transcoder {
 impl Error {
     #[cold]
     pub(crate) fn new(reason: impl fmt::Display) -> Self {
-        decode::note_error();
+        refusals::note_error();
         Self(Box::new((Vec::new(), shortened(&reason.to_string()))))
     }
 
     #[cold]
     fn other_variant(type_name: &str) -> Self {
-        Self::new(format_args!("`{}` {OTHER_VARIANT}", type_name.trim_start_matches('&')))
+        let name = shortened(type_name.trim_start_matches('&'));
+        Self(Box::new((Vec::new(), format!("`{name}` {OTHER_VARIANT}"))))
     }
 
     /// Whether the value would be read as another variant than was written.
@@ -223,13 +233,21 @@ impl serde::de::Error for Error {
     }
 
     fn invalid_type(item: serde::de::Unexpected<'_>, expected: &dyn serde::de::Expected) -> Self {
-        decode::note_unexpected(item, false);
-        Self::new(format_args!("the value has another type than {expected}"))
+        let error = Self::new(format_args!("the value has another type than {expected}"));
+        refusals::note_unexpected(item, expected, false);
+        error
     }
 
     fn invalid_value(item: serde::de::Unexpected<'_>, expected: &dyn serde::de::Expected) -> Self {
-        decode::note_unexpected(item, true);
-        Self::new(format_args!("the value does not fit {expected}"))
+        let error = Self::new(format_args!("the value does not fit {expected}"));
+        refusals::note_unexpected(item, expected, true);
+        error
+    }
+
+    fn duplicate_field(field: &'static str) -> Self {
+        let error = Self::new(format_args!("duplicate field `{field}`"));
+        refusals::note_duplicate();
+        error
     }
 }
 

@@ -1,4 +1,4 @@
-//! Which numbers fit a float.
+//! Which numbers fit a float or a `Decimal`.
 
 use std::any::type_name;
 use std::collections::BTreeSet;
@@ -34,6 +34,15 @@ impl Number {
         }
     }
 
+    /// A `Decimal` rounds a float to 28 places. The last bits do not count, because its own conversion to a float loses them.
+    pub(super) fn for_decimal(self) -> Option<f64> {
+        let (_, long) = self.rounded();
+        let precision = if matches!(self, Self::F32(_)) { f32::EPSILON.into() } else { 4.0 * f64::EPSILON };
+        let is_changed = |kept: f64| (kept - long).abs() > long.abs() * precision;
+        let is_rounded = long.abs() < 1e-11 && format!("{long:.28}").parse().is_ok_and(is_changed);
+        (!is_rounded).then_some(long)
+    }
+
     /// Whether it is an integer that any float holds.
     pub(super) fn is_small(self) -> bool {
         matches!(self, Self::Integer(integer) if integer.unsigned_abs() <= 1 << f32::MANTISSA_DIGITS)
@@ -50,7 +59,7 @@ impl Number {
 }
 
 impl Ignored {
-    /// Checks the value that was decoded. In a flattened, tagged or untagged part, serde casts any number to a float.
+    /// Checks the value that was decoded. In a flattened, tagged or untagged part, serde casts any number to a float or a `Decimal`.
     ///
     /// # Errors
     ///
@@ -60,7 +69,9 @@ impl Ignored {
             return Ok(());
         }
         let mut kept = BTreeSet::new();
+        let mut has_decimal = false;
         let walked = parts::each(read, &mut |part| {
+            has_decimal |= part.type_name.contains("rust_decimal::") || part.source.contains("rust_decimal-");
             kept.extend(part.number.map(|(_, number)| number).filter(|number| !number.is_small()));
         });
         let is_new = |float: Number| kept.contains(&float) && !self.buffered_numbers.contains(&float);
@@ -68,10 +79,14 @@ impl Ignored {
             let (short, long) = number.rounded();
             (is_new(short.into()) && number.to_f32().is_none())
                 || (is_new(long.into()) && number.to_f64().is_none())
+                || (has_decimal
+                    && !is_new(short.into())
+                    && !is_new(long.into())
+                    && number.for_decimal().is_none())
         };
         if walked.is_ok() && self.buffered_numbers.difference(&kept).any(is_rounded) {
             return Err(Error::new(format_args!(
-                "`{}` would round a number to a float: read it as the type that has written it",
+                "`{}` would round a number to a float or a `Decimal`: read it as the type that has written it",
                 type_name::<T>()
             )));
         }

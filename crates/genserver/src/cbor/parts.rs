@@ -18,6 +18,8 @@ pub(super) struct Part {
     /// A hash of what its `Serialize` has called, without the data. The variants of an untagged enum differ in this.
     pub(super) kind: u64,
     pub(super) type_name: Name,
+    /// The file that has written a text.
+    pub(super) source: Name,
     /// With the name of its primitive type.
     pub(super) number: Option<(Name, Number)>,
 }
@@ -72,7 +74,13 @@ impl<'a, 'v> Walker<'a, 'v> {
     #[inline]
     fn end(mut self, fact: &str, number: Option<(Name, Number)>) -> Result<(), Error> {
         self.note(fact);
-        (self.walk.visit)(Part { place: self.place, kind: self.kind, type_name: self.type_name, number });
+        (self.walk.visit)(Part {
+            place: self.place,
+            kind: self.kind,
+            type_name: self.type_name,
+            source: "",
+            number,
+        });
         Ok(())
     }
 
@@ -124,8 +132,16 @@ impl<'a, 'v> Serializer for Walker<'a, 'v> {
     /// Only the caller tells a `String` from a `Decimal`.
     #[track_caller]
     fn serialize_str(mut self, _: &str) -> Result<(), Error> {
-        self.note(Location::caller().file());
-        self.end("str", None)
+        let source = Location::caller().file();
+        self.note(source);
+        (self.walk.visit)(Part {
+            place: self.place,
+            kind: self.kind,
+            type_name: self.type_name,
+            source,
+            number: None,
+        });
+        Ok(())
     }
 
     #[track_caller]
@@ -305,6 +321,7 @@ macro_rules! structs {
             type Ok = ();
             type Error = Error;
 
+            #[inline(always)]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Result<(), Error> {
                 self.note(name);
                 self.walker.inner(self.step ^ hash(name.as_bytes()), value)

@@ -8,7 +8,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::numbers::Number;
-use super::{Error, decode, encode, parts};
+use super::{Error, Ignored, decode, encode, fingerprint, parts};
+use crate::message::Wire;
 
 /// How many parts of each kind a value has in each place, with the name of their type. It holds only within one process.
 #[derive(Debug)]
@@ -55,20 +56,56 @@ pub fn check_variants<T: Serialize>(written: &T, read: &T) -> Result<(), Error> 
     if digest(written) == digest(read) { Ok(()) } else { Variants::of(written).check(&Variants::of(read)) }
 }
 
-/// Like [`check_variants`], with the encoding of `written`. One that its type rejects passes, because nobody misreads it.
+/// Like [`check_variants`], with the encoding of `written`. One that its type rejects for another reason passes, because nobody misreads it.
 ///
 /// # Errors
 ///
 /// As for [`check_variants`].
 pub fn check_variants_in<T: Serialize + DeserializeOwned>(written: &T, cbor: &[u8]) -> Result<(), Error> {
+    check_encoding(written, cbor, |_, _| false)
+}
+
+/// Like [`check_variants_in`], and also compares the fields that the macros can compare.
+///
+/// # Errors
+///
+/// As for [`check_variants`].
+pub fn check_variants_of<T: Wire>(written: &T, cbor: &[u8]) -> Result<(), Error> {
+    check_encoding(written, cbor, T::__differs_from)
+}
+
+/// Whether two values are known to differ, by other means than serde.
+pub(crate) type Differ<T> = fn(&T, &T) -> bool;
+
+fn check_encoding<T: Serialize + DeserializeOwned>(
+    written: &T,
+    cbor: &[u8],
+    differ: Differ<T>,
+) -> Result<(), Error> {
     match decode(cbor) {
-        Ok((read, ignored)) if ignored.may_differ => check_variants(written, &read),
+        Ok((read, ignored)) => check_read_back(written, &read, &ignored, differ),
+        Err(error) if error.is_other_variant() => Err(error),
+        Err(_) => Ok(()),
+    }
+}
+
+pub(crate) fn check_read_back<T: Serialize>(
+    written: &T,
+    read: &T,
+    ignored: &Ignored,
+    differ: Differ<T>,
+) -> Result<(), Error> {
+    // A type that tidies its data differs too, but serde shows that.
+    let data = |value| encode(value).map(|cbor| fingerprint(&cbor));
+    match ignored.twins {
+        Some(name) if differ(written, read) && data(written) == data(read) => Err(Error::other_variant(name)),
+        _ if ignored.may_differ => check_variants(written, read),
         _ => Ok(()),
     }
 }
 
 /// Equal for equal [`Variants`]. It saves their allocations.
-fn digest<T: Serialize>(value: &T) -> Option<u64> {
+pub(crate) fn digest<T: Serialize>(value: &T) -> Option<u64> {
     let mut sum = 0_u64;
     let mut add =
         |part: parts::Part| sum = sum.wrapping_add(crate::remote::compact::mix(part.place, part.kind));

@@ -1,7 +1,9 @@
 //! Bodies of messages between nodes.
 
+use std::any::TypeId;
 use std::cell::RefCell;
 use std::ops::Deref;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use netcore::Incarnation;
@@ -10,6 +12,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cbor::Error;
 use crate::chain::{LINKS_MAX, Link};
+use crate::memo::{self, Memo};
 use crate::message::Wire;
 use crate::pid::Pid;
 use crate::remote::plain;
@@ -85,7 +88,7 @@ pub(crate) fn encode<M: Wire>(
 ) -> Result<Bytes, Error> {
     written(|body| {
         put_header(body, target, (M::TAG, M::VERSION), waiting, false);
-        value::append(body, message, Purpose::Send, system).map(drop)
+        value::append(body, message, M::__differs_from, Purpose::Send, system).map(drop)
     })
 }
 
@@ -103,20 +106,40 @@ pub(crate) fn encode_signed<M: Wire>(
         body.extend_from_slice(prefix);
         put_header(body, target, (M::TAG, M::VERSION), waiting, is_signed);
         let start = body.len();
-        let shape = value::append(body, message, Purpose::Send, system)?;
+        let shape = value::append(body, message, M::__differs_from, Purpose::Send, system)?;
         if is_signed {
-            let signature = signature::of_body(message, &body[start..], shape, signature::of_type::<M>)?;
-            let reply = reply.map(|of_type| of_type());
-            insert(body, start, |link| {
-                put_signatures(link, &signature, reply.as_deref().unwrap_or_default());
-            });
+            let signatures = signatures_of(message, &body[start..], shape, reply)?;
+            insert(body, start, &signatures);
         }
         Ok(())
     })
 }
 
-/// Writes a header up to its signatures.
+/// The signatures of a message that was `encoded`, as in a [`Header`].
 #[inline]
+fn signatures_of<M: Wire>(
+    message: &M,
+    encoded: &[u8],
+    shape: u64,
+    reply: Option<OfType>,
+) -> Result<Rc<[u8]>, Error> {
+    thread_local!(static JOINED: Memo<Rc<[u8]>> = const { Memo::new() });
+    // All bodies with names have the signature of their type, and all calls of a type expect one reply.
+    let of_message = if value::in_body(encoded).is_some() { 0 } else { shape };
+    let key = (TypeId::of::<M>(), if reply.is_some() { !of_message } else { of_message });
+    if let Some(joined) = memo::get(&JOINED, key) {
+        return Ok(joined);
+    }
+    let signature = signature::of_body(message, encoded, shape, signature::of_type::<M>)?;
+    let mut joined = Vec::new();
+    put_signatures(&mut joined, &signature, reply.map(|of_type| of_type()).as_deref().unwrap_or_default());
+    let joined = Rc::from(joined);
+    memo::insert(&JOINED, key, Rc::clone(&joined));
+    Ok(joined)
+}
+
+/// Writes a header up to its signatures.
+#[inline(always)]
 fn put_header(
     body: &mut Vec<u8>,
     target: Target,
@@ -153,20 +176,15 @@ fn put_signatures(body: &mut Vec<u8>, message: &[u8], reply: &[u8]) {
     plain::put_bytes(body, reply);
 }
 
-/// Puts what `append` writes before the bytes from `at` on. A signature is known only after its value is written.
+/// Puts `bytes` before those from `at` on. A signature is known only after its value is written.
 #[inline]
-pub(crate) fn insert(body: &mut Vec<u8>, at: usize, append: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn insert(body: &mut Vec<u8>, at: usize, bytes: &[u8]) {
     let end = body.len();
-    if end >= COPY_BELOW {
-        // A large buffer is sent as it is, so it must not double.
-        body.reserve_exact(2 * COPY_BELOW);
-    }
-    append(body);
-    let total = body.len();
-    body.extend_from_within(end..);
-    body.copy_within(at..end, at + total - end);
-    body.copy_within(total.., at);
-    body.truncate(total);
+    // A large buffer is sent as it is, so it must not double.
+    body.reserve_exact(bytes.len());
+    body.extend_from_slice(bytes);
+    body.copy_within(at..end, at + bytes.len());
+    body[at..][..bytes.len()].copy_from_slice(bytes);
 }
 
 /// Returns the output of `write`, in one exact allocation unless it is large.
@@ -276,9 +294,15 @@ impl Held {
         Self { start: bytes.len() - message.len(), bytes: Storage::Apart(bytes) }
     }
 
+    /// Its signatures as in a [`Header`], and its message.
+    #[inline]
+    pub(crate) fn parts(&self) -> (&[u8], &[u8]) {
+        self.whole().split_at(self.start)
+    }
+
     #[inline]
     pub(crate) fn signed(&self) -> Signed<'_> {
-        let (signatures, message) = self.whole().split_at(self.start);
+        let (signatures, message) = self.parts();
         Signed::new(signatures, message)
     }
 
@@ -345,13 +369,13 @@ pub(crate) fn alike(bodies: &[Bytes], start: usize) -> usize {
     bodies.iter().take(PARCEL_MESSAGES_MAX).take_while(goes_along).count()
 }
 
-/// A message or a reply alone.
-pub(crate) fn encode_value<T: Serialize + DeserializeOwned + 'static>(
+/// A message alone.
+pub(crate) fn encode_value<T: Wire>(
     value: &T,
     purpose: Purpose,
     system: Option<&System>,
 ) -> Result<Bytes, Error> {
-    written(|body| value::append(body, value, purpose, system).map(drop))
+    written(|body| value::append(body, value, T::__differs_from, purpose, system).map(drop))
 }
 
 /// For a reply that need not or cannot be read back.

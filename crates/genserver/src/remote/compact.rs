@@ -42,7 +42,7 @@ pub(crate) fn mix(one: u64, other: u64) -> u64 {
 }
 
 /// It is never stored or sent. The compiler folds it for a constant.
-#[inline]
+#[inline(always)]
 pub(crate) fn hash(bytes: &[u8]) -> u64 {
     let length = bytes.len() as u64;
     if let Some(last) = bytes.last_chunk::<16>() {
@@ -314,7 +314,8 @@ macro_rules! fields {
             type Ok = u64;
             type Error = Error;
 
-            #[inline]
+            // The hash of a name is folded only in the code that has the constant.
+            #[inline(always)]
             fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result<(), Error> {
                 $(self.shape ^= hash($name.as_bytes());)?
                 self.shape = mix(self.shape, self.writer.inner(value)?);

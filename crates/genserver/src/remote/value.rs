@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::compact::{self, Written, mix};
-use crate::cbor::{self, Error, Form, Ignored, Symmetry};
+use crate::cbor::{self, Differ, Error, Form, Ignored, Symmetry};
 use crate::system::System;
 
 /// Why a message cannot be read.
@@ -51,6 +51,7 @@ pub(crate) enum Purpose {
 pub(crate) fn append<T: Serialize + DeserializeOwned + 'static>(
     bytes: &mut Vec<u8>,
     value: &T,
+    differ: Differ<T>,
     purpose: Purpose,
     system: Option<&System>,
 ) -> Result<u64, Error> {
@@ -63,7 +64,7 @@ pub(crate) fn append<T: Serialize + DeserializeOwned + 'static>(
     if !written.needs_names && proof.is_some_and(Proof::is_known) {
         return Ok(written.shape);
     }
-    settle(bytes, start, &Typed(value), written, (purpose, proof), system)?;
+    settle(bytes, start, &Typed(value, differ), written, (purpose, proof), system)?;
     Ok(written.shape)
 }
 
@@ -139,6 +140,12 @@ trait Value {
     /// What a receiver would get from `bytes`. `with_names` asks for its named form too.
     fn read_back(&self, bytes: &[u8], with_names: bool) -> Result<Likeness<'static>, DecodeError>;
 
+    /// Like `read_back`, where nothing is compared with the result.
+    fn check_names(&self, bytes: &[u8]) -> Result<Ignored, DecodeError>;
+
+    /// A hash of the types of its parts.
+    fn digest(&self) -> Option<u64>;
+
     /// Otherwise postcard may read the next field in place of one, which does not show while their values are equal.
     fn reads_all_fields(&self) -> bool;
 
@@ -161,15 +168,16 @@ impl PartialEq for Likeness<'_> {
     }
 }
 
-struct Typed<'a, T>(&'a T);
+struct Typed<'a, T>(&'a T, Differ<T>);
 
 impl<T: Serialize + DeserializeOwned> Typed<'_, T> {
-    fn read_names(&self, bytes: &[u8]) -> Result<T, DecodeError> {
-        let (value, ignored) = from_named(bytes)?;
-        if ignored.may_differ {
-            cbor::check_variants(self.0, &value).map_err(DecodeError::Changed)?;
-        }
-        Ok(value)
+    fn read_names(&self, bytes: &[u8]) -> Result<(T, Ignored), DecodeError> {
+        let (value, ignored) = from_named(bytes).map_err(|error| match error {
+            DecodeError::Named(error) if error.is_other_variant() => DecodeError::Changed(error),
+            error => error,
+        })?;
+        cbor::check_read_back(self.0, &value, &ignored, self.1).map_err(DecodeError::Changed)?;
+        Ok((value, ignored))
     }
 }
 
@@ -183,11 +191,19 @@ impl<T: Serialize + DeserializeOwned> Value for Typed<'_, T> {
     }
 
     fn read_back(&self, bytes: &[u8], with_names: bool) -> Result<Likeness<'static>, DecodeError> {
-        let value = if bytes.starts_with(MARK) { self.read_names(bytes)? } else { from_compact(bytes)? };
+        let value = if bytes.starts_with(MARK) { self.read_names(bytes)?.0 } else { from_compact(bytes)? };
         let mut compact = Vec::with_capacity(bytes.len());
         let shape = compact::append(&mut compact, &value, false)?.shape;
         let named = if with_names { Some(cbor::fingerprint(&named(&value)?)) } else { None };
         Ok(Likeness { shape, compact: compact.into(), named })
+    }
+
+    fn check_names(&self, bytes: &[u8]) -> Result<Ignored, DecodeError> {
+        self.read_names(bytes).map(|(_, ignored)| ignored)
+    }
+
+    fn digest(&self) -> Option<u64> {
+        cbor::digest(self.0)
     }
 
     fn reads_all_fields(&self) -> bool {
@@ -206,11 +222,20 @@ fn settle(
     (purpose, proof): (Purpose, Option<Proof>),
     system: Option<&System>,
 ) -> Result<(), Error> {
+    // Only a shape that occurs again is worth a digest.
+    let of_parts = proof.filter(|proof| proof.of_names().is_known()).and_then(|proof| proof.of_parts(value));
+    if of_parts.is_some_and(Proof::is_known) {
+        bytes.truncate(start);
+        bytes.extend(value.named()?);
+        return Ok(());
+    }
     let choose = || {
         let choice = choose(&bytes[start..], value, written);
         let holds_for_any_data = || value.reads_all_fields() && value.symmetry().is_complete();
-        if let Some(proof) = proof.filter(|_| matches!(choice, Choice::Compact) && holds_for_any_data()) {
-            proof.remember();
+        match (proof, &choice) {
+            (Some(proof), Choice::Compact) if holds_for_any_data() => proof.remember(),
+            (Some(proof), Choice::AlwaysNamed(_)) => of_parts.unwrap_or(proof.of_names()).remember(),
+            _ => {}
         }
         choice
     };
@@ -223,7 +248,7 @@ fn settle(
             return Err(Error::new(format_args!("its type cannot read it back: {reason}")));
         }
         // The receiver of an unreadable value may have another type, or the scope that an address needs.
-        Choice::Named(named) | Choice::Unreadable(_, Some(named)) => named,
+        Choice::Named(named) | Choice::AlwaysNamed(named) | Choice::Unreadable(_, Some(named)) => named,
         Choice::Unreadable(_, None) if written.needs_names => value.named()?,
         Choice::Compact | Choice::Tidied | Choice::Unreadable(_, None) => return Ok(()),
     };
@@ -237,6 +262,8 @@ enum Choice {
     /// The type changes what it reads in both forms, so names would gain nothing.
     Tidied,
     Named(Vec<u8>),
+    /// postcard cannot carry its shape, and no variant was chosen by its data.
+    AlwaysNamed(Vec<u8>),
     /// The receiver would read another variant, and could not notice.
     Changed(Error),
     /// With the named form, if no type could read the postcard.
@@ -270,6 +297,16 @@ fn choose(compact: &[u8], value: &dyn Value, written: Written) -> Choice {
         Ok(named) => named,
         Err(error) => return Choice::Unreadable(error.to_string(), None),
     };
+    if written.needs_names
+        || matches!(in_postcard, Some(Err(DecodeError::Postcard(postcard::Error::WontImplement))))
+    {
+        return match value.check_names(&named) {
+            Ok(ignored) if ignored.has_untagged || ignored.has_recovered => Choice::Named(named),
+            Ok(_) => Choice::AlwaysNamed(named),
+            Err(DecodeError::Changed(error)) => Choice::Changed(error),
+            Err(error) => Choice::Unreadable(error.to_string(), Some(named)),
+        };
+    }
     match (in_postcard, value.read_back(&named, with_names)) {
         (Some(Ok(one)), Ok(other)) if one == other => Choice::Tidied,
         (_, Ok(_)) => Choice::Named(named),
@@ -294,6 +331,16 @@ impl Proof {
         let mut proof = Self(shape);
         type_id.hash(&mut proof);
         proof
+    }
+
+    /// That some values of the shape read back from their names.
+    fn of_names(self) -> Self {
+        Self(mix(self.0, 0))
+    }
+
+    /// That those do whose parts have the types of this one's.
+    fn of_parts(self, value: &dyn Value) -> Option<Self> {
+        Some(Self(mix(self.of_names().0, value.digest()?)))
     }
 
     #[inline]

@@ -1,6 +1,6 @@
 //! Messages from other nodes in a mailbox. They stay encoded until their server handles them.
 
-use std::any::type_name;
+use std::any::{TypeId, type_name};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -12,9 +12,12 @@ use crate::chain::Chain;
 use crate::envelope::{Content, Core, Handled, Letter, Open, Series, pack, seal};
 use crate::exit::Exit;
 use crate::mailbox::Rejected;
+use crate::memo::{self, Memo};
 use crate::message::{Outcome, Request, Wire};
 use crate::process::Process;
 use crate::remote::body::{self, Held, Parcel, Signed};
+use crate::remote::compact::hash;
+use crate::remote::value;
 use crate::reply::{Remote, ReplyTo, ReplyWriter};
 use crate::server::{HandleCall, HandleCast};
 use crate::signature::read::{self, Cause, Role, Unread};
@@ -164,6 +167,11 @@ where
     Ok(taken.len())
 }
 
+thread_local! {
+    /// The signatures of calls whose message and reply both agree with the server's.
+    static EQUAL: Memo<()> = const { Memo::new() };
+}
+
 /// A call from another node: an `Old`, to be handled as a `New`.
 struct EncodedCall<Old, New: Request> {
     body: Held,
@@ -181,12 +189,23 @@ where
 {
     /// The message, if its caller can read the reply.
     fn read(&mut self) -> Result<Old, Unread> {
+        let (signatures, message) = self.body.parts();
+        let key = (TypeId::of::<Old>(), hash(signatures));
+        if memo::get(&EQUAL, key).is_some() && value::in_body(message).is_none() {
+            return read::agreed(message, || self.body.signed().signature);
+        }
+        self.compare_and_read(key)
+    }
+
+    #[inline(never)]
+    fn compare_and_read(&mut self, key: (TypeId, u64)) -> Result<Old, Unread> {
         let signed = self.body.signed();
         let message = read_message(signed).map_err(|unread| match unread.cause {
             Cause::AppendedVariant if self.is_stepped => Unread { cause: Cause::Type, ..unread },
             _ => unread,
         })?;
         match signature::reply::check_type::<Old>(signed.reply) {
+            Ok(Framing::Plain) if read::is_agreed::<Old>(signed.signature) => memo::insert(&EQUAL, key, ()),
             Ok(Framing::Plain) => {}
             Ok(Framing::Signed) => self.reply.write_with(Replies::<Old, New>::SIGNED_WRITER),
             Err(mismatch) => return Err(Unread { mismatch, cause: Cause::Type }),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use netcore::input::quote::shortened;
 
 use super::layout::{Id, Kind, Layout, Node, Part};
+use super::untagged::are_reordered;
 
 /// The reader gives the writer's postcard the same meaning, as far as both are known.
 #[derive(Debug, Default)]
@@ -27,7 +28,7 @@ pub(super) struct Objections {
     pub(super) renamed: Option<String>,
     /// The variants that `#[serde(other)]` would take, although they were not appended.
     pub(super) caught: Vec<String>,
-    /// Elements without names could change places.
+    /// Elements or variants without names could change places.
     pub(super) swapped: Option<String>,
 }
 
@@ -75,7 +76,10 @@ impl<'a> Walk<'a> {
         while let Some((written_id, read_id)) = self.pending.pop() {
             let (written, read) = (&self.written[written_id], &self.read[read_id]);
             match (written.kind, read.kind) {
-                (Kind::Unknown, _) | (Kind::Any, Kind::Any) => agreement.is_writer_unknown = true,
+                _ if are_reordered(written, read) => return None,
+                (Kind::Unknown, _) | (Kind::Any | Kind::Untagged, Kind::Any | Kind::Untagged) => {
+                    agreement.is_writer_unknown = true
+                }
                 (_, Kind::Unknown) => agreement.is_reader_unknown = true,
                 (Kind::Bytes, Kind::List) if self.read[read.parts[0].of].kind == Kind::U8 => {}
                 (Kind::List, Kind::Bytes) if self.written[written.parts[0].of].kind == Kind::U8 => {}
@@ -109,7 +113,11 @@ impl<'a> Walk<'a> {
         while let Some((written_id, read_id)) = self.pending.pop() {
             let (written, read) = (&self.written[written_id], &self.read[read_id]);
             match (written.kind, read.kind) {
-                (Kind::Unknown, _) | (_, Kind::Unknown | Kind::Any) => {}
+                _ if are_reordered(written, read) => {
+                    objections.swapped =
+                        Some("the variants of an untagged enum have changed places".to_owned());
+                }
+                (Kind::Unknown, _) | (_, Kind::Unknown | Kind::Any | Kind::Untagged) => {}
                 (Kind::Enum, Kind::Enum) => self.variants(written, read, &mut objections),
                 (Kind::Struct, Kind::Struct) => {
                     for field in &written.parts {
@@ -229,7 +237,7 @@ fn always_fits(written: Kind, read: Kind) -> bool {
         (Some((is_signed, bits)), Some((takes_sign, room))) => bits <= room && (takes_sign || !is_signed),
         (Some((_, bits)), None) => read == Kind::F64 && bits <= f64::MANTISSA_DIGITS,
         // A tagged enum or a flattened struct may well fit a compound type, and a `Decimal` is a text.
-        _ if written == Kind::Any => read >= Kind::Text,
+        _ if matches!(written, Kind::Any | Kind::Untagged) => read >= Kind::Text,
         _ => matches!((written, read), (Kind::F32, Kind::F64) | (Kind::Char, Kind::Text)),
     }
 }

@@ -79,6 +79,8 @@ kinds! {
     Option "Option", List "list", Map "map", Tuple "tuple", Struct "struct", Enum "enum",
     /// A value that has parts of different types in one place. Only its names and kinds are listed.
     Mixed "mixed",
+    /// Like `Any`, with the names of the [variants](super::untagged) whose order counts.
+    Untagged "untagged",
 }
 
 impl Kind {
@@ -206,6 +208,7 @@ impl<'a> Layout<'a> {
             Kind::Struct => ["{", ", ", "}"],
             Kind::Enum => ["", " | ", ""],
             Kind::Mixed => ["mixed(", ", ", ")"],
+            Kind::Untagged => ["untagged(", " | ", ")"],
             kind => return text.push_str(kind.text()),
         };
         within.push(id);
@@ -214,7 +217,7 @@ impl<'a> Layout<'a> {
             text.push_str(if position == 0 { "" } else { between });
             text.extend(part.names.join("/").escape_debug());
             let [before, after] = match (node.kind, self[part.of].kind) {
-                (Kind::Mixed, _) | (_, Kind::Bare) => continue,
+                (Kind::Mixed | Kind::Untagged, _) | (_, Kind::Bare) => continue,
                 (Kind::Struct, _) => [": ", ""],
                 (Kind::Enum, contents) if !matches!(contents, Kind::Tuple | Kind::Struct) => ["(", ")"],
                 _ => ["", ""],

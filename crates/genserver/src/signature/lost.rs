@@ -57,6 +57,12 @@ pub(super) fn has_gained_field(sent: &[u8], own: &[u8]) -> bool {
     !paths(own).is_subset(&paths(sent))
 }
 
+/// Whether a struct with a flattened part has a field less in `own`.
+pub(super) fn has_lost_flattened_field(sent: &[u8], own: &[u8]) -> bool {
+    let count = |cbor| fields(cbor).into_iter().flatten().filter(|field| field.is_flattened).count();
+    count(own) < count(sent)
+}
+
 /// How often a value has the bytes of this name.
 pub(super) fn occurrences(name: &str, cbor: &[u8]) -> usize {
     let Ok(text) = cbor::encode(name) else { return 0 };
@@ -69,6 +75,8 @@ struct Field<'a> {
     /// A hash of its name and those of the fields around it.
     path: u64,
     value: Range<usize>,
+    /// Its map has no length, which is how serde writes a struct with a flattened part.
+    is_flattened: bool,
 }
 
 /// A list or map that is being read.
@@ -112,8 +120,12 @@ fn fields(cbor: &[u8]) -> Option<Vec<Field<'_>>> {
             let Some(open) = stack.last_mut() else { return Some(found) };
             found.extend(open.field.take().map(|field| Field { value: field.value.start..end, ..field }));
             if let Some(name) = text.take().filter(|_| open.is_map && open.done % 2 == 0) {
-                open.field =
-                    Some(Field { name, path: mix(open.path, hash(name.as_bytes())), value: end..end });
+                open.field = Some(Field {
+                    name,
+                    path: mix(open.path, hash(name.as_bytes())),
+                    value: end..end,
+                    is_flattened: open.items.is_none(),
+                });
             }
             open.done += 1;
             if open.items != Some(open.done) {

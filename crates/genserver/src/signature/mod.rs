@@ -10,13 +10,14 @@
 mod compare;
 mod layout;
 mod lost;
-mod memo;
 mod probe;
 pub(crate) mod read;
 mod record;
 pub(crate) mod reply;
+mod small;
 mod trace;
 mod transcode;
+mod untagged;
 
 use std::any::TypeId;
 use std::fmt;
@@ -27,13 +28,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use self::layout::Layout;
-use self::memo::Memo;
 use self::read::{Cause, Role};
 #[doc(hidden)]
 pub use self::reply::{bare, frame, unframe};
+use self::small::SmallBytes;
 use crate::cbor;
 use crate::error::CallError;
 use crate::json::{JsonCast, JsonRequest};
+use crate::memo::{self, Memo};
 use crate::message::Wire;
 use crate::remote::body;
 use crate::remote::value::{self, Purpose};
@@ -43,7 +45,7 @@ use crate::system::System;
 ///
 /// The default is empty. It stands for a value of release 0.1.4 or earlier, which is read unchecked.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Signature(Bytes);
+pub struct Signature(SmallBytes);
 
 /// What a caller says about its types.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +54,15 @@ pub struct Signatures {
     pub message: Signature,
     /// Of the [type](Signature::of_type) of the reply that it expects. Empty for a cast.
     pub reply: Signature,
+}
+
+/// When the reply of a [staged call](crate::Stepped::stage_signed_call) gets a signature.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SignReply {
+    /// It may be stored, and read by another build.
+    Always,
+    /// Only this caller reads it, so it is bare if their types agree.
+    IfNeeded,
 }
 
 /// A value does not fit the type of its reader.
@@ -82,7 +93,7 @@ impl Signature {
     /// Copies the result of [`as_bytes`](Self::as_bytes), without validating it.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Self {
-        Self(Bytes::copy_from_slice(bytes))
+        Self(SmallBytes::new(bytes))
     }
 
     /// Its encoding, which all later releases read.
@@ -151,7 +162,7 @@ impl System {
     fn encode_signed<M: Wire>(&self, value: &M, purpose: Purpose) -> Result<(Bytes, Signature), cbor::Error> {
         let mut signature = Signature::default();
         let body = body::written(|body| {
-            let shape = value::append(body, value, purpose, Some(self))?;
+            let shape = value::append(body, value, M::__differs_from, purpose, Some(self))?;
             if is_signed(M::TAG) {
                 signature = Signature::from_bytes(&of_body(value, body, shape, of_type::<M>)?);
             }

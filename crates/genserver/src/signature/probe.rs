@@ -8,10 +8,12 @@ use std::cell::Cell;
 use std::fmt;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use serde::de::value::BorrowedStrDeserializer;
+use serde::de::value::{BorrowedStrDeserializer, MapDeserializer};
 use serde::de::{self, DeserializeSeed, Deserializer, Visitor};
 
 use super::layout::Kind;
+use super::untagged;
+use crate::cbor;
 
 pub(super) type Name = &'static str;
 
@@ -33,6 +35,8 @@ pub(super) struct Findings {
     /// Equal for a name and its aliases.
     pub(super) member: Cell<Option<u64>>,
     pub(super) filled: Cell<Option<Result<(), Stop>>>,
+    /// The [variants](untagged) of an untagged enum.
+    pub(super) variants: Vec<Name>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +59,11 @@ pub(super) enum Stop {
 
 impl de::Error for Stop {
     fn custom<T: fmt::Display>(_: T) -> Self {
+        Self::Other
+    }
+
+    fn invalid_type(item: de::Unexpected<'_>, expected: &dyn de::Expected) -> Self {
+        untagged::note(item, expected);
         Self::Other
     }
 
@@ -155,7 +164,16 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         deserialize_str() Text visit_str(sample_text(type_name::<V>())); deserialize_string() Text visit_str("1");
         deserialize_bytes() Bytes visit_bytes(&[1; 16]); deserialize_byte_buf() Bytes visit_bytes(&[1; 16]);
         deserialize_unit() Unit visit_unit(); deserialize_unit_struct(Name) Unit visit_unit();
-        deserialize_any() Any visit_str("1"); deserialize_identifier() Any visit_str("1"); deserialize_ignored_any() Any visit_unit();
+        deserialize_identifier() Any visit_str("1"); deserialize_ignored_any() Any visit_unit();
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
+        let entered = self.enter::<V>(Kind::Any, 0, &[]);
+        if matches!(self.task, Task::Follow([])) && cbor::is_buffer::<V::Value>() {
+            // Each variant of an untagged enum rejects this, and says what it expects.
+            return visitor.visit_map(MapDeserializer::new([((), ())].into_iter()));
+        }
+        entered.and_then(|_| visitor.visit_str("1"))
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {

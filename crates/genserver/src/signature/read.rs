@@ -7,9 +7,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::layout::Layout;
-use super::memo::{self, Memo};
 use super::{Mismatch, compare, lost, of_type, record, transcode};
 use crate::cbor::{self, Symmetry};
+use crate::memo::{self, Memo};
 use crate::remote::compact::hash;
 use crate::remote::value;
 
@@ -78,6 +78,15 @@ where
     read.map_err(|failure| explain(failure, signature, &of_type::<T>(), role))
 }
 
+/// Reads a message in postcard whose signature [is agreed](is_agreed). Only an error needs that.
+#[inline]
+pub(crate) fn agreed<'a, T: DeserializeOwned + 'static>(
+    body: &[u8],
+    signature: impl FnOnce() -> &'a [u8],
+) -> Result<T, Unread> {
+    value::decode(body).map_err(|error| explain(error.into(), signature(), &of_type::<T>(), Role::Message))
+}
+
 /// Fails if a message is not read because of its type. One with a familiar signature is not decoded for that.
 pub(crate) fn check<T>(body: &[u8], signature: &[u8]) -> Result<(), Unread>
 where
@@ -90,7 +99,7 @@ where
 }
 
 #[inline]
-pub(super) fn is_agreed<T: 'static>(signature: &[u8]) -> bool {
+pub(crate) fn is_agreed<T: 'static>(signature: &[u8]) -> bool {
     memo::get(&AGREED, (TypeId::of::<T>(), hash(signature))).is_some()
 }
 
@@ -175,9 +184,15 @@ pub(crate) fn dropped_field<T: Serialize + DeserializeOwned>(
         return Ok(None);
     }
     let own = cbor::encode_sorted(value, ignored.form)?;
-    if cbor::unmarked(&own) == cbor::unmarked(sent)
-        || (role == Role::Reply && !lost::has_gained_field(sent, &own))
-    {
+    if cbor::unmarked(&own) == cbor::unmarked(sent) {
+        return Ok(None);
+    }
+    // A flattened `Option` discards its error, and becomes `None`.
+    let may_lack_field = || {
+        lost::has_gained_field(sent, &own)
+            || (ignored.has_recovered && lost::has_lost_flattened_field(sent, &own))
+    };
+    if role == Role::Reply && !may_lack_field() {
         return Ok(None);
     }
     let rewrite = |cbor: &[u8]| {

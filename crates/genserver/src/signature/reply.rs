@@ -13,10 +13,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::layout::Layout;
-use super::memo::{self, Memo};
 use super::read::{self, Role, Unread};
 use super::{Mismatch, OfType, Signature, compare, of_body, of_type_name};
 use crate::cbor::Error;
+use crate::memo::{self, Memo};
 use crate::message::Request;
 use crate::remote::compact::{hash, mix};
 use crate::remote::{body, plain, value};
@@ -96,12 +96,14 @@ where
 {
     body::written(|body| {
         let shape = match M::read_back() {
-            Some(read_back) => (read_back.append)(body, reply, system)?,
+            Some(read_back) => (read_back.append)(body, reply, read_back.differ, system)?,
             None => value::append_unread(body, reply)?,
         };
         if framing == Framing::Signed {
             let signature = of_body(reply, body, shape, of_reply::<M>())?;
-            body::insert(body, 0, |frame| begin_frame(frame, &signature));
+            let mut frame = Vec::with_capacity(value::MARK.len() + 1 + plain::size(&signature));
+            begin_frame(&mut frame, &signature);
+            body::insert(body, 0, &frame);
         }
         Ok(())
     })
@@ -144,7 +146,7 @@ where
 #[must_use]
 pub fn unframe(reply: Bytes) -> (Signature, Bytes) {
     match split(&reply) {
-        Some((signature, body)) => (Signature(reply.slice_ref(signature)), reply.slice_ref(body)),
+        Some((signature, body)) => (Signature::from_bytes(signature), reply.slice_ref(body)),
         None => (Signature::default(), reply),
     }
 }

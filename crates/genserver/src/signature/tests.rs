@@ -12,7 +12,7 @@ macro_rules! types {
 
 fn signed<T: Serialize + DeserializeOwned + 'static>(value: &T) -> (Vec<u8>, Rc<[u8]>) {
     let mut body = Vec::new();
-    let shape = value::append(&mut body, value, Purpose::Send, None).unwrap();
+    let shape = value::append(&mut body, value, |_, _| false, Purpose::Send, None).unwrap();
     let signature = of_body(value, &body, shape, of_type::<T>).unwrap();
     (body, signature)
 }

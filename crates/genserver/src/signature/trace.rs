@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::layout::{Id, Kind, Layout, Part, UNKNOWN};
 use super::probe::{Asked, Findings, Name, Probe, Step, Stop};
+use super::untagged;
 
 #[cold]
 pub(super) fn layout_of<T: DeserializeOwned>() -> Layout<'static> {
@@ -52,11 +53,17 @@ impl Tracer {
         let findings = Findings::default();
         // A type may unwrap the probe's error. What it has asked for until then still holds.
         drop(catch_unwind(AssertUnwindSafe(|| (self.deserialize)(Probe::new(path, &findings)))));
-        findings
+        Findings { variants: untagged::take(), ..findings }
     }
 
     fn node(&mut self, findings: &Findings, path: Vec<Step>) -> Id {
         let Some(asked) = findings.asked.get() else { return UNKNOWN };
+        if asked.kind == Kind::Any && findings.variants.len() > 1 {
+            let id = self.layout.add(Kind::Untagged);
+            let part = |name: &Name| Part { names: vec![*name], ..Part::default() };
+            self.layout[id].parts = findings.variants.iter().map(part).collect();
+            return id;
+        }
         if !asked.kind.is_compound() {
             return self.layout.add(asked.kind);
         }

@@ -96,7 +96,7 @@ impl Serialize for Next<'_, '_> {
             Kind::Struct => source.members(&node.parts, serializer),
             Kind::Enum => source.variant(&node.parts, serializer),
             Kind::Mixed => Err(S::Error::custom("a value with parts of mixed types needs an equal type")),
-            Kind::Unknown | Kind::Any | Kind::Bare => Err(S::Error::custom(MALFORMED)),
+            Kind::Unknown | Kind::Any | Kind::Untagged | Kind::Bare => Err(S::Error::custom(MALFORMED)),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Debug;
 use std::marker::PhantomData;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -191,6 +192,36 @@ async fn a_reply_without_read_back_is_never_misread() {
     assert_eq!(replied::<_, false>(Reordered { to: 2, from: 1 }).await, Ok(MOVE));
     rejected(replied::<u32, false>(450_i64).await);
     assert!(matches!(replied::<Renamed, false>(MOVE).await, Err(CallError::Reply { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn untagged_variants_may_change_places_only_if_they_read_different_items() {
+    types! { #[serde(untagged)] enum Either<A, B> { First(A), Second(B) } }
+    let ip = Either::<IpAddr, String>::First([10, 0, 0, 1].into());
+    assert_eq!(sent_to(ip.clone()).await, Ok(ip.clone()));
+    let error = rejected(sent_to::<Either<String, IpAddr>>(ip.clone()).await);
+    assert!(error.contains("`untagged(parsed | String)` and read as `untagged(String | parsed)`"), "{error}");
+    rejected(replied::<Either<String, IpAddr>, true>(ip).await);
+    rejected(sent_to::<Either<u64, u8>>(Either::<u8, u64>::First(1)).await);
+    assert_eq!(sent_to(Either::<u8, String>::First(1)).await, Ok(Either::<String, u64>::Second(1)));
+    assert_eq!(replied::<_, true>(Either::<u8, String>::First(1)).await, Ok(Either::<String, u8>::Second(1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flattened_option_that_does_not_fit_is_not_read_as_none() {
+    types! {
+        struct Flat<T> { #[serde(flatten)] rest: Option<T> }
+        struct Fee<T> { cents: T }
+    }
+    fn flat<T>(rest: T) -> Flat<T> {
+        Flat { rest: Some(rest) }
+    }
+    assert_eq!(replied::<_, true>(flat(Fee { cents: 1 })).await, Ok(flat(Fee { cents: 1_u8 })));
+    assert_eq!(replied::<_, true>(Flat::<Move> { rest: None }).await, Ok(Flat::<WithFee> { rest: None }));
+    assert_eq!(replied::<_, true>(flat(WithFee { from: 1, to: 2, fee: 3 })).await, Ok(flat(MOVE)));
+    let fees = [1, -1].map(|cents| flat(Fee { cents }));
+    assert!(matches!(replied::<[Flat<Fee<u8>>; 2], true>(fees).await, Err(CallError::Reply { .. })));
+    assert!(matches!(replied::<Flat<WithFee>, true>(flat(MOVE)).await, Err(CallError::Reply { .. })));
 }
 
 #[tokio::test(start_paused = true)]

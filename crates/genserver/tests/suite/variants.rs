@@ -158,3 +158,70 @@ fn two_text_keys_do_not_become_one_number() {
     assert_eq!(read::<BTreeMap<u8, u8>>(&BTreeMap::from([("7", 1), ("007", 2)])), None);
     assert_eq!(read(&BTreeMap::from([("7", 1)])), Some(BTreeMap::from([(7, 1)])));
 }
+
+#[test]
+fn a_reader_rejects_an_item_that_a_later_variant_has_written() {
+    types! {
+        #[serde(untagged)] enum Ordered { Plane { x: u8, y: u8 }, Space { x: u8, z: u8 }, Line { x: u8 } }
+    }
+    let line = Ordered::Line { x: 1 };
+    let plane = Ordered::Plane { x: 1, y: 2 };
+    // The second round uses what the first has found.
+    for _ in 0..2 {
+        assert_eq!(read(&line), Some(Point::Line { x: 1 }));
+        assert_eq!(read(&[&line, &plane]), Some([line.clone(), plane.clone()]));
+        assert_eq!(read::<Point>(&plane), None);
+        assert_eq!(read::<Vec<Option<Point>>>(&[&line, &plane, &line]), None);
+        assert_eq!(read::<Result<Point, ()>>(&Ok::<_, ()>(&plane)), None);
+        assert_eq!(read(&Ordered::Space { x: 1, z: 2 }), Some(Point::Line { x: 1 }), "no variant knows `z`");
+        assert_eq!(read::<Either<f64, i64>>(&1), None);
+        assert_eq!(read(&1.0), Some(First::<f64, i64>(1.0)));
+        assert_eq!(read(&1), Some(First::<f64, String>(1.0)));
+        assert_eq!(read(&-1), Some(Second::<u8, f64>(-1.0)));
+    }
+}
+
+#[tokio::test]
+async fn the_later_of_two_variants_of_one_type_is_rejected_at_any_depth() {
+    types! {
+        #[serde(untagged)] enum Contact { Email(String), Phone(String), Home { city: u8 }, Work { city: u8 } }
+        struct Customer { contacts: Vec<Option<Contact>> }
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum WithoutEq {
+        Cents(u8),
+        Points(u8),
+    }
+    #[derive(Serialize, Deserialize, genserver::macros::Wire)]
+    struct Order {
+        customer: Customer,
+        price: WithoutEq,
+        weight: Message<f64>,
+        #[serde(skip)]
+        _cache: Option<Email>,
+    }
+    let is_accepted = |contact, price| {
+        let customer = Customer { contacts: vec![Some(contact)] };
+        let order = Order { customer, price, weight: Message(f64::NAN), _cache: Some(Email(String::new())) };
+        System::local().encode(&order).is_ok()
+    };
+    assert!(is_accepted(Contact::Email("a".to_owned()), WithoutEq::Cents(1)));
+    assert!(is_accepted(Contact::Home { city: 1 }, WithoutEq::Cents(1)));
+    assert!(!is_accepted(Contact::Phone("a".to_owned()), WithoutEq::Cents(1)));
+    assert!(!is_accepted(Contact::Work { city: 1 }, WithoutEq::Cents(1)));
+    assert!(!is_accepted(Contact::Home { city: 1 }, WithoutEq::Points(1)));
+}
+
+#[test]
+fn earlier_messages_of_one_shape_do_not_hide_another_variant() {
+    fn is_sent<T: Sample>(of: T) -> bool {
+        genserver::Broadcast::new(&Message(Tagged::One { of })).is_ok()
+    }
+    for _ in 0..4 {
+        assert!(is_sent(First::<Email, Phone>(Email("a".to_owned()))));
+        assert!(is_sent(Second::<u8, u64>(256)));
+    }
+    assert!(!is_sent(Second::<Email, Phone>(Phone("a".to_owned()))));
+    assert!(!is_sent(Second::<u8, u64>(255)));
+}

@@ -100,6 +100,20 @@ fn a_result_or_progress_that_is_not_read_back_is_kept_for_a_reader_with_the_righ
 }
 
 #[test]
+fn a_result_or_progress_that_an_earlier_variant_would_read_in_part_is_kept_too() {
+    on_build(1, program(|kind| kind), async |site| {
+        site.with(async |store| {
+            is_rejected(run::<usize, Target>(&store, "progress").execute(&1).await);
+            let ended = run::<usize, serde_json::Value>(&store, "progress");
+            assert_eq!(ended.result().await.unwrap()["port"], 2);
+            assert!(ended.progress::<Target>(0).next().await.is_err());
+        })
+        .await;
+        Ok(())
+    });
+}
+
+#[test]
 fn a_run_stops_at_a_value_that_reads_back_as_another_variant() {
     on_build(1, program(Kind::read_back::<Target>), async |site| {
         for place in ["step", "progress", "result"] {

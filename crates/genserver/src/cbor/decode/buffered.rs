@@ -1,17 +1,17 @@
 //! Keeps a `String` variant from taking bytes, or a [marked](crate::cbor::marks) text.
 //!
-//! serde copies an untagged enum into a buffer, and tries its variants on that without the decoder. But each variant that fails builds
-//! one of our errors. So a trial with a stand-in, which no string accepts, shows whether a string comes first.
+//! A [trial](refusals) with a stand-in, which no string accepts, shows whether a string comes first.
 
 use std::any::type_name;
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use cbor4ii::core::types::Bytes;
+use serde::de::Visitor;
 use serde::de::value::SeqDeserializer;
-use serde::de::{Unexpected, Visitor};
 
-use super::{BYTES, Decoder, F32, F64, NEGATIVE, TEXT, UNSIGNED};
+use super::decoder::{BYTES, Decoder, F32, F64, NEGATIVE, TEXT, UNSIGNED};
+use super::untagged::Occurrence;
+use crate::cbor::refusals::{self, BINARY};
 use crate::cbor::{Error, marks};
 
 /// What the buffer gets in place of the stored items.
@@ -37,32 +37,23 @@ enum ForText {
     Nonsense,
 }
 
-/// The errors that were built during a trial.
-#[derive(Default)]
-struct Refusals {
-    count: usize,
-    /// The bytes that a string would have taken if they were UTF-8.
-    by_strings: BTreeSet<Vec<u8>>,
-    /// A further variant was tried with [`BINARY`], after a string.
-    has_later_variant: bool,
-}
-
 type Read<'de, T> = (Result<T, Error>, Decoder<'de>);
 
 /// Repeats the `first` reading of a value if it has given bytes to a string, and fails if a string has taken a marked text.
 #[cold]
 pub(super) fn settle<'de, T>(
-    first: Read<'de, T>,
+    first: T,
+    decoder: &mut Decoder<'de>,
     attempt: &dyn Fn(StandIns) -> Read<'de, T>,
-) -> Result<(T, Decoder<'de>), Error> {
-    let (mut value, mut decoder) = first;
-    let trial = |stand_ins| watch(&|stand_ins| attempt(stand_ins).0.is_ok(), stand_ins);
+) -> Result<T, Error> {
+    let mut value = Ok(first);
+    let trial = |stand_ins| refusals::watch(|| attempt(stand_ins).0.is_ok());
     let mut bytes = ForBytes::Themselves;
     if decoder.has_bytes_like_text {
         let (fits, refusals) = trial(StandIns { bytes: ForBytes::Spoiled, text: None });
         if fits && !refusals.by_strings.is_empty() {
             bytes = ForBytes::Lists(refusals.by_strings);
-            (value, decoder) = attempt(StandIns { bytes: bytes.clone(), text: None });
+            (value, *decoder) = attempt(StandIns { bytes: bytes.clone(), text: None });
         }
     }
     let is_taken = |text: &String| {
@@ -78,15 +69,30 @@ pub(super) fn settle<'de, T>(
         fits && refusals.count == with(None).1.count
     };
     match value {
-        Ok(value) if !decoder.ignored.marked.iter().take(MARKED_MAX).any(is_taken) => Ok((value, decoder)),
+        Ok(value) if !decoder.ignored.marked.iter().take(MARKED_MAX).any(is_taken) => Ok(value),
         _ => Err(Error::other_variant(type_name::<T>())),
     }
 }
 
 impl<'de> Decoder<'de> {
-    /// Reads an item into serde's buffer.
+    #[inline]
+    pub(super) fn may_have_misread_text(&self) -> bool {
+        self.ignored.may_differ && (self.has_bytes_like_text || !self.ignored.marked.is_empty())
+    }
+
+    /// Reads an item into serde's buffer. A tagged or flattened part does that for each field, and an untagged enum for itself.
     pub(super) fn buffer<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
         self.ignored.may_differ = true;
+        let Some(holder) = self.holder.take() else { return self.buffer_item(visitor) };
+        let bytes_to_end = self.rest.len();
+        let value = self.buffer_item(visitor)?;
+        self.ignored.has_untagged = true;
+        self.untagged.push(Occurrence { holder, bytes_to_end, bytes: bytes_to_end - self.rest.len() });
+        refusals::begin_enum();
+        Ok(value)
+    }
+
+    fn buffer_item<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
         match (self.major(), self.rest.first().copied()) {
             (Some(BYTES), _) => self.buffer_bytes(visitor),
             (Some(TEXT), Some(marks::HEAD)) => match (self.marked_text()?, &self.stand_ins.text) {
@@ -127,48 +133,10 @@ impl<'de> Decoder<'de> {
 
 /// serde has no other way than its name to say that a type is its buffer. The compiler folds this to a constant.
 #[inline]
-pub(super) fn is_buffer<T>() -> bool {
+pub(crate) fn is_buffer<T>() -> bool {
     let name = type_name::<T>();
     name.starts_with("serde") && (name.ends_with("Content") || name.ends_with("Content<'_>"))
 }
 
-/// Notes that a type has rejected an item.
-pub(in crate::cbor) fn note_error() {
-    note(|refusals| refusals.count += 1);
-}
-
-/// Notes which item that was. A string rejects bytes for their value, and most other types for their type.
-pub(in crate::cbor) fn note_unexpected(item: Unexpected<'_>, is_for_value: bool) {
-    let Unexpected::Bytes(bytes) = item else { return };
-    note(|refusals| {
-        refusals.has_later_variant |= bytes == BINARY && refusals.by_strings.contains(BINARY);
-        if is_for_value {
-            refusals.by_strings.insert(bytes.to_vec());
-        }
-    });
-}
-
-fn note(change: impl FnOnce(&mut Refusals)) {
-    // A thread that is ending has no trial.
-    let _ended = REFUSALS.try_with(|refusals| refusals.borrow_mut().as_mut().map(change));
-}
-
-fn watch(fits: &dyn Fn(StandIns) -> bool, stand_ins: StandIns) -> (bool, Refusals) {
-    struct Outer(Option<Refusals>);
-    impl Drop for Outer {
-        fn drop(&mut self) {
-            REFUSALS.set(self.0.take());
-        }
-    }
-    let _outer = Outer(REFUSALS.replace(Some(Refusals::default())));
-    (fits(stand_ins), REFUSALS.take().unwrap_or_default())
-}
-
-thread_local! {
-    static REFUSALS: RefCell<Option<Refusals>> = const { RefCell::new(None) };
-}
-
-/// A UUID accepts it.
-const BINARY: &[u8] = &[0xFE; 16];
 /// Each takes up to three trials. A writer marks one text for each variant of its types.
 const MARKED_MAX: usize = 64;

@@ -3,7 +3,8 @@
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, DeserializeSeed, Deserializer, Visitor};
 
-use super::{Decoder, TEXT, texts};
+use super::decoder::{Decoder, TEXT};
+use super::texts;
 use crate::cbor::outline::Step;
 use crate::cbor::{BREAK, Error, NULL, is_hashed};
 
@@ -123,9 +124,11 @@ impl<'de> de::MapAccess<'de> for Entries<'_, 'de> {
             (true, None) => self.decoder.child(Step::Key, |decoder| {
                 let (is_text, before) = (decoder.major() == Some(TEXT), decoder.rest);
                 decoder.is_in_key = is_text;
+                decoder.begin::<K::Value>();
                 let key = seed.deserialize(&mut *decoder)?;
                 decoder.is_in_key = false;
                 if is_text {
+                    decoder.ignored.map_keys.reserve(before.len().min(KEYS_CAPACITY));
                     decoder.ignored.map_keys.extend_from_slice(&before[..before.len() - decoder.rest.len()]);
                 }
                 Ok(Some(key))
@@ -177,6 +180,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
+        self.decoder.begin::<T::Value>();
         self.contents(true)?.inner(|decoder| seed.deserialize(decoder))
     }
 
@@ -192,3 +196,6 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
         self.contents(true)?.deserialize_struct("", fields, visitor)
     }
 }
+
+/// Enough for the keys of most values, which then need one allocation.
+const KEYS_CAPACITY: usize = 128;

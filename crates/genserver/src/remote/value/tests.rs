@@ -9,7 +9,7 @@ use super::*;
 
 fn encoded<T: Serialize + DeserializeOwned + 'static>(value: &T, purpose: Purpose) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
-    append(&mut bytes, value, purpose, None).map(|_| bytes)
+    append(&mut bytes, value, |_, _| false, purpose, None).map(|_| bytes)
 }
 
 /// Returns whether it has names.

@@ -10,48 +10,26 @@ use std::thread::LocalKey;
 
 use crate::remote::compact::{hash, mix};
 
-pub(super) struct Memo<V> {
+pub(crate) struct Memo<V> {
     entries: RefCell<HashMap<Key, V, BuildHasherDefault<Mixer>>>,
-    /// The entry that was found last. A message is usually like the one before it.
-    last: RefCell<Option<(Key, V)>>,
 }
 
 /// A type, and a shape or the [`hash`] of a signature.
 type Key = (TypeId, u64);
 
-impl<V: Clone> Memo<V> {
-    pub(super) const fn new() -> Self {
-        Self {
-            entries: RefCell::new(HashMap::with_hasher(BuildHasherDefault::new())),
-            last: RefCell::new(None),
-        }
-    }
-
-    #[inline]
-    fn get(&self, key: Key) -> Option<V> {
-        if let Some((last, value)) = &*self.last.borrow()
-            && *last == key
-        {
-            return Some(value.clone());
-        }
-        self.search(key)
-    }
-
-    #[inline(never)]
-    fn search(&self, key: Key) -> Option<V> {
-        let value = self.entries.borrow().get(&key)?.clone();
-        self.last.replace(Some((key, value.clone())));
-        Some(value)
+impl<V> Memo<V> {
+    pub(crate) const fn new() -> Self {
+        Self { entries: RefCell::new(HashMap::with_hasher(BuildHasherDefault::new())) }
     }
 }
 
 #[inline]
-pub(super) fn get<V: Clone>(memo: &'static LocalKey<Memo<V>>, key: Key) -> Option<V> {
-    memo.try_with(|memo| memo.get(key)).ok()?
+pub(crate) fn get<V: Clone>(memo: &'static LocalKey<Memo<V>>, key: Key) -> Option<V> {
+    memo.try_with(|memo| memo.entries.borrow().get(&key).cloned()).ok()?
 }
 
 #[cold]
-pub(super) fn insert<V>(memo: &'static LocalKey<Memo<V>>, key: Key, value: V) {
+pub(crate) fn insert<V>(memo: &'static LocalKey<Memo<V>>, key: Key, value: V) {
     // A thread that is ending needs no results.
     let _ending = memo.try_with(|memo| {
         let mut entries = memo.entries.borrow_mut();
@@ -63,7 +41,7 @@ pub(super) fn insert<V>(memo: &'static LocalKey<Memo<V>>, key: Key, value: V) {
 }
 
 #[inline]
-pub(super) fn get_or_insert<V: Clone>(
+pub(crate) fn get_or_insert<V: Clone>(
     memo: &'static LocalKey<Memo<V>>,
     key: Key,
     find: impl FnOnce() -> V,
