@@ -1,32 +1,24 @@
-//! Kinds of durable servers: how their states are created, stored and loaded.
+//! Kinds of durable servers: their first states, indexes and settings.
+
+mod any;
 
 use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use genserver::cbor::{self, Form, Ignored};
-use genserver::{GenServer, JsonError, JsonFailure, JsonRequest, Resources, Stepped, System, Tagged, Wire};
+use genserver::cbor::Ignored;
+use genserver::{GenServer, JsonError, JsonFailure, JsonRequest, Resources, System, Tagged, Wire};
 use netkernel::BoxFuture;
 use serde::Serialize;
 
+pub(crate) use self::any::AnyKind;
+use self::any::{decode, decode_whole};
 use crate::client::TIMEOUT_MAX;
-use crate::collections::{Source, in_state};
-use crate::effects::Effects;
-use crate::error::Error;
 use crate::first_state::FirstState;
-use crate::format::encoding::layout::Layout;
-use crate::format::encoding::unknown::Unknown;
-use crate::format::encoding::{self, forms};
-use crate::format::rows::collections::Header;
-use crate::format::rows::indexes::Fingerprint;
-use crate::format::rows::transactions::Values;
 use crate::indexes::function::Function;
 use crate::reminders::Retry;
-use crate::server::{JsonCheck, Server, contain};
-use crate::turns::stored::Unsound;
+use crate::server::JsonCheck;
 
 /// Configures a kind of durable servers. A closure is enough: `|key: &str| Account::default()`.
 ///
@@ -131,7 +123,7 @@ impl<S: GenServer + Wire> Kind<S> {
     /// A field that is added with a default, or fields in another order, need no new version.
     ///
     /// `Old` needs the stored tag, and every stored field that is not null. A state with another field stays as it is, and its calls
-    /// fail as [`Error::UnreadableState`].
+    /// fail as [`Error::UnreadableState`](crate::Error::UnreadableState).
     #[must_use]
     pub fn upgrade<Old: Wire + Into<S>>(mut self) -> Self {
         let read: Reader<S> =
@@ -147,7 +139,7 @@ impl<S: GenServer + Wire> Kind<S> {
     ///
     /// A new index is built in the background, and so is one that a build without it has dropped, or whose function has changed.
     /// To find a change, each shard reads the kind's states once after a deploy. Queries wait meanwhile, and fail as
-    /// [`Error::IndexIncomplete`] at their timeout. A closure that captures values is checked like that by each process that leads.
+    /// [`Error::IndexIncomplete`](crate::Error::IndexIncomplete) at their timeout. A closure that captures values is checked like that by each process that leads.
     #[must_use]
     pub fn index<I>(self, name: &str, values: impl Fn(&S) -> I + Send + Sync + 'static) -> Self
     where
@@ -156,7 +148,8 @@ impl<S: GenServer + Wire> Kind<S> {
         self.with_index(name, Function::new(values, None))
     }
 
-    /// Like [`index`](Self::index), with a [revision](crate::names::Index::revision). **Change it whenever the function's results may change.**
+    /// Like `index`, for a layer whose function is determined by `revision`, such as its own release. A deploy then needs no scan.
+    #[doc(hidden)]
     #[must_use]
     pub fn index_with_revision<I>(
         self,
@@ -184,7 +177,7 @@ impl<S: GenServer + Wire> Kind<S> {
         self
     }
 
-    /// How many calls, and how many casts from outside, may wait for one key. Further ones fail as [`Error::Overloaded`]. Default 1,024.
+    /// How many calls, and how many casts from outside, may wait for one key. Further ones fail as [`Error::Overloaded`](crate::Error::Overloaded). Default 1,024.
     #[must_use]
     pub fn mailbox(mut self, calls: usize) -> Self {
         self.options.mailbox = calls.max(1);
@@ -192,7 +185,7 @@ impl<S: GenServer + Wire> Kind<S> {
     }
 
     /// How many stored messages may wait for one key, within 64 MiB. Turns that [send](crate::DurableCx::send) it more are then
-    /// rolled back as [`Error::Overloaded`]. Default 16,384.
+    /// rolled back as [`Error::Overloaded`](crate::Error::Overloaded). Default 16,384.
     ///
     /// Messages that are already on their way still arrive. The turn of a stored message may also send to a full inbox that waits
     /// for its own, because neither would ever drain otherwise.
@@ -296,52 +289,6 @@ impl<S: GenServer + Wire> Kind<S> {
         self.options.check_cast = Some(Box::new(move |request| Box::pin(check(request))));
         self
     }
-
-    /// Without a source, the state's collections cannot read their rows.
-    fn read(
-        &self,
-        system: &System,
-        stored: &Tagged,
-        source: Option<&Arc<Source>>,
-    ) -> Result<(S, Ignored), String> {
-        let read = self.readers.get(&(encoding::tag_of(stored), stored.version));
-        let read = read.ok_or_else(|| format!("this build has `{}` version {}", S::TAG, S::VERSION))?;
-        let state = contain(|| in_state(source, encoding::is_named(stored), || read(system, stored)).0);
-        state.unwrap_or_else(|_| Err("decoding it panicked".to_owned()))
-    }
-}
-
-fn decode<T: Wire>(system: &System, stored: &Tagged) -> Result<(T, Ignored), String> {
-    if encoding::is_named(stored) {
-        let read = system.scope(|| {
-            let (state, ignored) = cbor::decode_grown(&stored.body)?;
-            in_state(None, true, || ignored.check_numbers(&state)).0.map(|()| (state, ignored))
-        });
-        return read.map_err(|error| error.to_string());
-    }
-    if let Some((layout, plain)) = Layout::detach(stored)? {
-        return Ok((layout.read(system, &plain.body)?, Ignored::default()));
-    }
-    let state =
-        system.decode(&stored.body).map_err(|_| "it was stored without field names, in another layout")?;
-    Ok((state, Ignored::default()))
-}
-
-/// Decodes a state for a conversion, which would lose the fields that its type does not know.
-fn decode_whole<T: Wire>(system: &System, stored: &Tagged) -> Result<T, String> {
-    let (state, ignored) = decode::<T>(system, stored)?;
-    let unknown = if ignored.is_partial {
-        let unknown = in_state(None, true, || {
-            system.scope(|| Unknown::of(&stored.body, &ignored, &forms::rewrite::<T>))
-        })
-        .0?;
-        unknown.and_then(|unknown| unknown.field_with_value())
-    } else {
-        ignored.with_value
-    };
-    unknown.map_or(Ok(state), |name| {
-        Err(format!("the upgrade would lose the field `{name}`: add it to the old type"))
-    })
 }
 
 impl<S: GenServer + Wire + Default> Default for Kind<S> {
@@ -364,135 +311,6 @@ where
 impl<S: GenServer> fmt::Debug for Kind<S> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Kind").field("idle", &self.options.idle).finish_non_exhaustive()
-    }
-}
-
-/// A kind of any type.
-pub(crate) trait AnyKind: Send + Sync {
-    fn options(&self) -> &Options;
-
-    /// The version of its state's type.
-    fn version(&self) -> u16;
-
-    /// The tag of its state's type, unless it reads states with this one.
-    fn tag_other_than(&self, tag: &str) -> Option<&'static str>;
-
-    /// The names of its indexes.
-    fn indexes(&self) -> Vec<&str>;
-
-    /// `None` if it has no such index.
-    fn fingerprint(&self, index: &str) -> Option<Fingerprint>;
-
-    /// The values of a stored state in each of the [`indexes`](Self::indexes) whose function succeeds. `None` if it is unreadable.
-    fn index_values(&self, system: &System, stored: &Tagged) -> Option<Vec<Option<BTreeSet<Bytes>>>>;
-
-    /// Prepares the server of a key, with its `init` staged. A first state "lacks fields" if it may be another one next time.
-    fn load(
-        &self,
-        system: &System,
-        effects: Effects,
-        source: &Arc<Source>,
-        stored: Option<&Tagged>,
-    ) -> Result<(Box<dyn Server>, Ignored), Error>;
-
-    /// The paths of the collections that this build finds in a stored state. It may have added some.
-    fn collections(&self, system: &System, stored: &Tagged) -> Option<Vec<String>>;
-
-    /// Reads a stored state, and returns its values in the indexes. So these never depend on a field that is not stored.
-    fn examine(&self, system: &System, stored: &Tagged) -> Result<(Values, Ignored), Unsound>;
-
-    /// Reads a stored state, and encodes it again.
-    fn rewrite(&self, system: &System, stored: &Tagged, form: Form) -> Result<(Bytes, Ignored), String>;
-
-    /// The state as its own type writes it. `None` if that would not show all that is stored.
-    fn to_json(&self, system: &System, stored: &Tagged) -> Option<String>;
-}
-
-impl<S: GenServer + Wire> AnyKind for Kind<S> {
-    fn options(&self) -> &Options {
-        &self.options
-    }
-
-    fn version(&self) -> u16 {
-        S::VERSION
-    }
-
-    fn tag_other_than(&self, tag: &str) -> Option<&'static str> {
-        self.readers.keys().all(|(known, _)| *known != tag).then_some(S::TAG)
-    }
-
-    fn indexes(&self) -> Vec<&str> {
-        self.indexes.iter().map(|(name, _)| name.as_str()).collect()
-    }
-
-    fn fingerprint(&self, index: &str) -> Option<Fingerprint> {
-        let (_, function) = self.indexes.iter().find(|(name, _)| name == index)?;
-        let types = Vec::from_iter(self.readers.keys().copied().chain([(S::TAG, S::VERSION)]));
-        Some(function.fingerprint(self.options.build().as_deref(), &types))
-    }
-
-    fn index_values(&self, system: &System, stored: &Tagged) -> Option<Vec<Option<BTreeSet<Bytes>>>> {
-        let (state, _) = self.read(system, stored, None).ok()?;
-        Some(self.indexes.iter().map(|(_, function)| function.values(&state).ok()).collect())
-    }
-
-    fn load(
-        &self,
-        system: &System,
-        effects: Effects,
-        source: &Arc<Source>,
-        stored: Option<&Tagged>,
-    ) -> Result<(Box<dyn Server>, Ignored), Error> {
-        let key = &source.key;
-        let (state, ignored) = match stored {
-            Some(stored) => self.read(system, stored, Some(source)).map_err(|reason| {
-                let (tag, version) = (encoding::tag_of(stored).to_owned(), stored.version);
-                source.report_unreadable(format!(
-                    "the stored `{tag}` version {version} does not fit: {reason}"
-                ));
-                Error::UnreadableState { tag, version }
-            })?,
-            None => {
-                let (state, varies) = contain(|| self.first_state.of(key.name()))?;
-                let mut ignored = Ignored::default();
-                ignored.lacks_fields = varies;
-                (state, ignored)
-            }
-        };
-        let server = Stepped::new(system, state, key.clone(), effects).map_err(Error::invalid)?;
-        Ok((
-            Box::new(server.counted_as("durable", key.kind()).resources(self.options.resources.clone())),
-            ignored,
-        ))
-    }
-
-    fn collections(&self, system: &System, stored: &Tagged) -> Option<Vec<String>> {
-        let (encoded, _) = self.rewrite(system, stored, Form::Compact).ok()?;
-        Some(Header::all_in(&encoding::decode(&encoded).ok()?).into_iter().map(|(path, _)| path).collect())
-    }
-
-    fn examine(&self, system: &System, stored: &Tagged) -> Result<(Values, Ignored), Unsound> {
-        let (state, ignored) = self.read(system, stored, None).map_err(Unsound::Unreadable)?;
-        let values = |(name, index): &(String, Function<S>)| {
-            let values = index.values(&state);
-            Ok((name.clone(), values.map_err(|reason| Unsound::Index { name: name.clone(), reason })?))
-        };
-        Ok((self.indexes.iter().map(values).collect::<Result<_, _>>()?, ignored))
-    }
-
-    fn rewrite(&self, system: &System, stored: &Tagged, form: Form) -> Result<(Bytes, Ignored), String> {
-        let (state, ignored) = self.read(system, stored, None)?;
-        let encoded = contain(|| in_state(None, true, || encoding::encode_as(&state, form)).0);
-        Ok((encoded.map_err(|error| error.to_string())??, ignored))
-    }
-
-    fn to_json(&self, system: &System, stored: &Tagged) -> Option<String> {
-        let rewrite = |body: &[u8], form| {
-            self.rewrite(system, &Tagged { body: Bytes::copy_from_slice(body), ..stored.clone() }, form)
-        };
-        let is_whole = |ignored: &Ignored| matches!(Unknown::of(&stored.body, ignored, &rewrite), Ok(None));
-        let (state, _) = self.read(system, stored, None).ok().filter(|(_, ignored)| is_whole(ignored))?;
-        contain(|| in_state(None, false, || system.encode_json(&state)).0).ok()?.ok()
     }
 }
 

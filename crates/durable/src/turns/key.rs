@@ -8,38 +8,27 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use genserver::signature::{Signature, Signatures};
-use genserver::{JsonRequest, SteppedReply, Tagged};
+use genserver::signature::Signature;
+use genserver::{SteppedReply, Tagged};
 use keyed::Key;
 use netkernel::{Responder, host};
-use shards::{Broken, Rule};
+use shards::Broken;
 
 use super::commit::Cause;
-use super::receipts::{Answer, Meaning, RequestId};
+use super::receipts::{Answer, RequestId};
 use super::running::Activity;
-use super::stored::{Codec, Stored};
+use super::stored::Stored;
 use crate::client::TIMEOUT_MAX;
-use crate::collections::{Source, with_form};
-use crate::effects::Effects;
 use crate::error::{Error, unanswered};
-use crate::format::encoding::layout::Layout;
-use crate::format::refusals::Refusals;
-use crate::format::registers::{KIND_PREFIX, Put, with_layout};
-use crate::format::rows::reminders::{mark, scheduled};
-use crate::format::rows::turns::{Origin, StoredReceipt, named_receipt, state};
-use crate::format::rows::{Expiring, indexes};
+use crate::format::rows::Expiring;
 use crate::format::signed;
-use crate::format::wire::{self, Ask, Call, Delete, Identity, PutBack};
 use crate::kind::AnyKind;
 use crate::leader::Leader;
-use crate::leader::mailbox::{Job, Work};
-use crate::messages::calls;
-use crate::reminders::crashes::{Verdict, Watch};
-use crate::reminders::failing::Failure;
-use crate::reminders::items::{Item, Items};
+use crate::leader::mailbox::Work;
+use crate::reminders::crashes::Watch;
+use crate::reminders::items::Items;
 use crate::server::Server;
 use crate::transactions::locks;
-use crate::turns::naming::{self, Namer};
 
 /// A key in memory.
 pub(super) struct Active {
@@ -51,17 +40,17 @@ pub(super) struct Active {
     /// The state's row as the task has found it, until a server is made of that or it changes.
     pub(super) found: Option<Found>,
     pub(super) items: Items,
-    watch: Watch,
+    pub(super) watch: Watch,
     /// The latest time that the key was woken for. The timers wake it only once for each item, even if that has to wait. So every
     /// later wake-up covers this time too.
-    woken_ms: u64,
+    pub(super) woken_ms: u64,
     /// A reminder waits for the loss of the server, which therefore stays in memory.
     stands_by: bool,
     /// Calls whose handler has kept its `ReplyTo`.
     pub(super) deferred: Vec<Waiter>,
 }
 
-pub(super) struct Found(Option<Expiring<Tagged>>);
+pub(super) struct Found(pub(super) Option<Expiring<Tagged>>);
 
 pub(super) struct Loaded {
     pub(super) kind: Arc<dyn AnyKind>,
@@ -229,212 +218,6 @@ impl Active {
         answers
     }
 
-    async fn call(&mut self, job: Job) -> Result<(), Broken> {
-        if job.responder.is_cancelled() {
-            return Ok(());
-        }
-        if let Identity::Part { attempt, refusals, prepares, .. } = job.call.identity {
-            return Box::pin(self.run_part(job, (attempt, refusals, prepares))).await;
-        }
-        let (is_discard, Job { mut call, mut signatures, callers, in_slot, responder, trace }) =
-            (job.is_discard(), job);
-        let mut request = RequestId::of(&call, &signatures);
-        if request.is_named && self.has_receipts_per_life() {
-            request.origin = in_slot.map_or(Origin::Unknown, Origin::Slot);
-            if let Some(reply) = Box::pin(self.replay_earlier_life(&request)).await? {
-                self.refuse(responder, reply);
-                return Ok(());
-            }
-        }
-        if let Some(reply) = self.replay(&call, &mut request).await? {
-            match self.deferred.iter_mut().find(|waiter| waiter.request.is_same(&request)) {
-                Some(waiter) => {
-                    waiter.responder = responder;
-                    waiter.request.is_signed = request.is_signed;
-                }
-                None => self.refuse(responder, reply),
-            }
-            return Ok(());
-        }
-        if is_discard {
-            return Box::pin(self.discard(request, responder)).await;
-        }
-        if call.message.is::<Delete>() {
-            return Box::pin(self.delete(request, responder)).await;
-        }
-        if call.message.is::<PutBack>() {
-            return Box::pin(self.put_back(&call.message.body, request, responder)).await;
-        }
-        self.sign_register(&mut call.message, &mut signatures);
-        let (server, timeout) = (self.load(false).await?, responder.remaining());
-        request.meaning = server.as_ref().ok().and_then(|server| meaning(&**server, &call, &request));
-        let error = match server {
-            Err(error) => error,
-            Ok(_) if call.is_cast => match self.check_cast(&call.message, &signatures.message).await {
-                Ok(message) => return self.store_cast(request, responder, message).await,
-                Err(error) => error,
-            },
-            Ok(_) if timeout.is_zero() => Error::timed_out_waiting(),
-            Ok(server) => {
-                match trace.within(|| server.stage_call(&callers, &call.message, &signatures, timeout)) {
-                    Ok(reply) => {
-                        let refusals = self.refusals(&call, &reply);
-                        let waiter = Waiter { request, responder, reply, expected: signatures.reply };
-                        return self.turn(Cause::Call(waiter, refusals)).await.map(drop);
-                    }
-                    Err(error) => error.into(),
-                }
-            }
-        };
-        self.refuse(responder, Err(error));
-        Ok(())
-    }
-
-    /// A write of a register comes with the signature of its value, which is stored if the value has no names.
-    pub(super) fn sign_register(&self, message: &mut Tagged, signatures: &mut Signatures) {
-        if !message.is::<Put>() {
-            return;
-        }
-        let signature = std::mem::take(&mut signatures.message);
-        if !signature.is_empty()
-            && let Some(signed) = with_layout(message, &Layout::Signature(signature))
-            && self.leader.stores_signatures()
-        {
-            *message = signed;
-        }
-    }
-
-    /// The replies that roll back the turn of a staged call.
-    fn refusals(&self, call: &Call, reply: &SteppedReply) -> Refusals {
-        let kind = &self.loaded.as_ref().expect("a call is staged").kind;
-        match kind.options().rolls_back_on_err && reply.is_result() {
-            true if call.message.is::<JsonRequest>() => Refusals::Json,
-            true => Refusals::Result,
-            false => Refusals::None,
-        }
-    }
-
-    /// The answer to a call, if a receipt forbids its turn.
-    async fn replay(
-        &mut self,
-        call: &Call,
-        request: &mut RequestId,
-    ) -> Result<Option<Result<Bytes, Error>>, Broken> {
-        let receipt = self.leader.get::<Expiring<StoredReceipt>>(&request.row).await?;
-        let Some(Expiring { value: stored, .. }) = receipt.filter(|_| self.leader.term.keeps(Rule::Receipts))
-        else {
-            return Ok(None);
-        };
-        let receipt = &stored.receipt;
-        if request.is_named && receipt.call != request.call && call.message.is::<JsonRequest>() {
-            let meaning = match Box::pin(self.load(false)).await? {
-                Ok(server) => meaning(server, call, request),
-                Err(error) => return Ok(Some(Err(error))),
-            };
-            if let Some(meaning) = meaning
-                && self.leader.read(|cached| meaning.is_that_of(cached, &request.row, receipt.call)).await?
-            {
-                request.call = receipt.call;
-            }
-        }
-        Ok(request.replay(stored))
-    }
-
-    /// A cast from outside as it is stored, if the server can handle it.
-    async fn check_cast(&mut self, message: &Tagged, signature: &Signature) -> Result<Tagged, Error> {
-        let Loaded { kind, server, stored } = self.loaded.as_mut().expect("the caller has loaded it");
-        let (message, signature) = server.check_cast(message, signature)?;
-        let options = kind.options();
-        if let Some(check) = options.check_foreign_cast(&message) {
-            self.activity.run(options.turn_timeout, false, check).await??;
-        }
-        let transcoder = server.transcoder(&message);
-        Namer::new(&self.leader, stored.has_names, stored.newest).name(message, transcoder, signature)
-    }
-
-    /// Answers a call that has no turn. The answer still waits at the gate, because it may rest on uncommitted rows.
-    pub(super) fn refuse(&self, responder: Responder, reply: Result<Bytes, Error>) {
-        self.leader.reply(&mut self.leader.state(), responder, wire::reply(reply));
-    }
-
-    /// Gives one reminder or message its turn. Returns false if none is due.
-    async fn handle_due(&mut self, woken_ms: u64) -> Result<bool, Broken> {
-        if self.leader.term.is_read_only {
-            return Ok(false);
-        }
-        let woken_ms = woken_ms.max(self.woken_ms);
-        // The clock may have gone back since the key was woken.
-        let until_ms = if woken_ms > 0 { woken_ms.min(self.leader.term.clock.now().earliest_ms) } else { 0 };
-        if until_ms < woken_ms {
-            self.leader.state().timers.expect_due(until_ms);
-        }
-        self.woken_ms = until_ms;
-        let Some(item) = self.items.next_due(until_ms).await? else {
-            self.watch.end();
-            return Ok(false);
-        };
-        if calls::is_stale(&self.leader, &item) {
-            return Box::pin(calls::withdraw_stale(&self.leader, &self.key, item.row)).await.map(|()| true);
-        }
-        // A node may lead before its program spawns the kind. That attempt runs no code, and so clears no suspicion.
-        let is_stand_in = match self.leader.node.kind(self.key.kind()) {
-            Ok(_) => false,
-            Err(_) if self.leader.node.stand_in(self.key.kind()).is_some() => true,
-            Err(error) => return self.fail(&item, Failure::Turn(error)).await.map(|()| true),
-        };
-        match self.watch.examine(&mut self.items, &item, until_ms).await? {
-            Verdict::Later => return Ok(false),
-            Verdict::Hold(item, crashes) => self.fail(&item, Failure::Crashes(crashes)).await?,
-            Verdict::Run(alone) => {
-                self.run_item(&item, until_ms).await?;
-                alone.into_iter().for_each(|alone| self.watch.finish(alone));
-            }
-        }
-        // The program may spawn the kind at any time.
-        if is_stand_in {
-            self.unload(Vec::new());
-        }
-        Ok(true)
-    }
-
-    async fn run_item(&mut self, item: &Item, until_ms: u64) -> Result<(), Broken> {
-        let mut changed = None;
-        if self.loaded.is_none() {
-            if let Err(error) = self.load(item.scheduled.failures > 0).await? {
-                return self.fail(item, Failure::Turn(error)).await;
-            }
-            // `init` may have cancelled it, or given it another message.
-            changed =
-                self.items.read(item.row.clone()).await?.filter(|item| item.scheduled.due_ms <= until_ms);
-            if changed.is_none() {
-                return Ok(());
-            }
-        }
-        let item = changed.as_ref().unwrap_or(item);
-        if let Some(ask) = Ask::of(item) {
-            return Box::pin(self.run_ask(item, &ask)).await;
-        }
-        let server = &mut self.loaded.as_mut().expect("it is loaded").server;
-        let message = naming::readable(&self.leader.node.system, &mut **server, &item.scheduled.message);
-        server.effects().due_ms = item.name.as_ref().map(|_| item.scheduled.due_ms);
-        match message.and_then(|message| Ok(server.stage_cast(&message)?)) {
-            Ok(()) => self.turn(Cause::Due(item)).await.map(drop),
-            Err(error) => {
-                server.effects().due_ms = None;
-                self.fail(item, Failure::Turn(error)).await
-            }
-        }
-    }
-
-    /// Postpones an item that gets no turn. The sender of a call decides itself whether to retry it.
-    async fn fail(&mut self, item: &Item, failure: Failure) -> Result<(), Broken> {
-        self.report(&failure.error());
-        match Ask::of(item) {
-            Some(ask) => Box::pin(self.reject_ask(item, &ask, failure.error())).await,
-            None => Box::pin(self.items.postpone(item, failure)).await,
-        }
-    }
-
     pub(super) fn report(&self, error: &Error) {
         tracing::warn!(
             key = self.key.as_str(),
@@ -443,75 +226,4 @@ impl Active {
         );
         self.leader.node.failed_turns.fetch_add(1, Ordering::Relaxed);
     }
-
-    /// Reads the state, and prefetches the other rows that turns read. Only this task changes the state, and it does
-    /// not expire while the task runs.
-    fn find(&self) -> impl Future<Output = Result<Found, Broken>> + use<> {
-        let key = &self.key;
-        let mut beside = vec![scheduled(key), mark(key), indexes::of_key(key)];
-        beside.extend(self.has_receipts_per_life().then(|| named_receipt(key, "")));
-        let lookup = self.leader.state().gate.look_up(state(key.as_str())).prefetching(beside);
-        async { lookup.get().await.map(Found) }
-    }
-
-    /// The key's server. If it is not in memory, it is read and its `init` has a turn. `is_retry`: for an item that has failed.
-    pub(super) async fn load(&mut self, is_retry: bool) -> Result<Result<&mut dyn Server, Error>, Broken> {
-        if self.loaded.is_none() {
-            // The new server would hide the loss of the last one.
-            self.items.watch_server(false).await?;
-            let Found(row) = match self.found.take() {
-                Some(found) => found,
-                None => self.find().await?,
-            };
-            if row.is_none() && self.has_receipts_per_life() {
-                Box::pin(self.remove_void_receipts()).await?;
-            }
-            let numbers = self.leader.state().gate.numbers();
-            let (system, has_names, newest) =
-                (&self.leader.node.system, self.has_names()?, self.leader.form()?);
-            let loaded = self.leader.node.kind_or_stand_in(self.key.kind()).and_then(|kind| {
-                let effects = Effects::new(self.key.clone(), Arc::clone(&numbers), &self.leader);
-                let (key, leader) = (self.key.clone(), Arc::downgrade(&self.leader));
-                let source = Arc::new(Source { key, leader, activity: Arc::clone(&self.activity), numbers });
-                let (mut server, ignored) = with_form(newest, || {
-                    kind.load(system, effects, &source, row.as_ref().map(|row| &row.value))
-                })?;
-                let stored = Stored::new(
-                    &mut Codec { system, kind: &*kind, server: &mut *server },
-                    source,
-                    (row, &ignored),
-                    (has_names, newest),
-                )?;
-                Ok(Loaded { kind, server, stored })
-            });
-            match loaded {
-                Ok(loaded) => self.activity.loaded(self.loaded.insert(loaded).server.pid().clone()),
-                Err(error) => return Ok(Err(error)),
-            }
-            if let Err(error) = self.turn(Cause::Init { is_retry }).await? {
-                return Ok(Err(error));
-            }
-        }
-        Ok(Ok(&mut *self.loaded.as_mut().expect("`init` has succeeded").server))
-    }
-
-    /// Gives the state a newer form from now on, if the store's version has risen since it was loaded.
-    pub(super) fn follow_version(&mut self) -> Result<(), Error> {
-        let (Ok(has_names), Ok(newest), Some(Loaded { kind, server, stored })) =
-            (self.has_names(), self.leader.form(), &mut self.loaded)
-        else {
-            return Ok(());
-        };
-        let mut codec = Codec { system: &self.leader.node.system, kind: &**kind, server: &mut **server };
-        stored.follow_version(&mut codec, has_names, newest)
-    }
-
-    /// Callers of any release decode the states of registers themselves.
-    fn has_names(&self) -> Result<bool, Broken> {
-        Ok(!self.key.kind().starts_with(KIND_PREFIX) && self.leader.is_upgraded()?)
-    }
-}
-
-fn meaning(server: &dyn Server, call: &Call, request: &RequestId) -> Option<Meaning> {
-    Meaning::of(call, &request.is_named.then(|| server.translate(&call.message, call.is_cast))??)
 }

@@ -2,11 +2,14 @@
 
 mod arguments;
 mod ask;
+mod call;
 mod changes;
 mod commit;
 mod delete;
+mod due;
 pub(crate) mod key;
 mod lives;
+mod loading;
 mod naming;
 mod part;
 mod put_back;

@@ -5,6 +5,7 @@
 
 mod place;
 mod scan;
+mod selection;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -20,7 +21,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-pub(crate) use self::scan::{Scan, Selection, Step};
+pub(crate) use self::scan::{Scan, Step};
+pub(crate) use self::selection::Selection;
 use self::trace::{Failure, Name, Part, Role, Trace};
 use super::key_type::KeyType;
 use super::sorting::{ByNumber, ByTime, Descending};

@@ -15,23 +15,9 @@ use bytes::Bytes;
 use shards::rows::{Page, Span};
 
 use super::place::{self, Cause, Place, Places};
+use super::selection::{Position, Selection, Wanted, narrow};
 use super::{Class, KeyModel, Order, Ranks, class_of};
 use crate::format::encoding::ordered;
-use crate::format::rows::after;
-
-/// The rows that a program asks for. They meet all of its conditions.
-#[derive(Clone, Default)]
-pub(crate) struct Selection {
-    /// From [`ordered::range`].
-    pub(crate) ranges: Vec<Span>,
-    /// From [`ordered::prefix`].
-    pub(crate) prefixes: Vec<Span>,
-    pub(crate) is_reverse: bool,
-    /// Keys compare as their bytes do.
-    pub(crate) is_as_stored: bool,
-    /// The last rows that were returned from the low end and from the high end.
-    passed: [Option<Bytes>; 2],
-}
 
 pub(crate) struct Scan {
     selection: Selection,
@@ -66,15 +52,6 @@ enum Method {
     ByRank(Ranks),
 }
 
-/// A value, and the stored key. `1.5` and `1.50` have one value.
-type Position = (Bytes, Bytes);
-
-/// A [`Selection`] in terms of values.
-struct Wanted {
-    values: Span,
-    passed: [Option<Position>; 2],
-}
-
 #[derive(Clone)]
 struct Piece {
     keys: Span,
@@ -90,68 +67,6 @@ struct Unsorted {
     start: Bytes,
     rows: usize,
     bytes: usize,
-}
-
-impl Selection {
-    pub(crate) fn of_range(span: Span) -> Self {
-        Self { ranges: vec![span], ..Self::default() }
-    }
-
-    pub(crate) fn of_prefix(span: Span) -> Self {
-        Self { prefixes: vec![span], ..Self::default() }
-    }
-
-    /// Leaves the rows that follow this one in the current direction.
-    pub(crate) fn pass(&mut self, row: Bytes) {
-        self.passed[usize::from(self.is_reverse)] = Some(row);
-    }
-
-    /// Whether the result depends on how this build writes keys.
-    pub(crate) fn has_bounds(&self) -> bool {
-        self.ranges.iter().chain(&self.prefixes).any(|span| *span != ordered::all())
-    }
-
-    /// Its rows, if keys compare as their bytes do.
-    pub(crate) fn as_stored(&self) -> Span {
-        let mut keys = ordered::all();
-        for span in self.ranges.iter().chain(&self.prefixes) {
-            narrow(&mut keys, span);
-        }
-        let [low, high] = &self.passed;
-        keys.narrow(
-            low.as_deref().map(after).unwrap_or_default(),
-            high.clone().unwrap_or(ordered::all().until),
-        );
-        keys
-    }
-
-    /// The keys of the lower bounds, and of the upper ones.
-    fn bounds(&self) -> [Vec<Bytes>; 2] {
-        let [low, high] = &self.passed;
-        let from = self.ranges.iter().map(|range| range.from.clone()).chain(low.clone());
-        let until = self.ranges.iter().map(|range| range.until.clone()).chain(high.as_deref().map(after));
-        [
-            from.filter(|key| !key.is_empty()).collect(),
-            until.filter(|key| *key != ordered::all().until).collect(),
-        ]
-    }
-
-    fn wanted(&self, mut value_of: impl FnMut(&Bytes) -> Bytes) -> Wanted {
-        let [from, until] = self.bounds();
-        let from = from.iter().map(&mut value_of).max().unwrap_or_default();
-        let until = until.iter().map(&mut value_of).min().unwrap_or(ordered::all().until);
-        let passed = self.passed.clone().map(|key| key.map(|key| (value_of(&key), key)));
-        Wanted { values: Span::new(from, until), passed }
-    }
-}
-
-impl Wanted {
-    fn has(&self, position: &Position) -> bool {
-        let [low, high] = &self.passed;
-        (&self.values.from..&self.values.until).contains(&&position.0)
-            && low.as_ref().is_none_or(|low| position > low)
-            && high.as_ref().is_none_or(|high| position < high)
-    }
 }
 
 impl Scan {
@@ -479,10 +394,6 @@ impl Unsorted {
         self.bytes += bytes;
         self.rows <= SORTED_ROWS_MAX && self.bytes <= SORTED_BYTES_MAX
     }
-}
-
-fn narrow(span: &mut Span, other: &Span) {
-    span.narrow(other.from.clone(), other.until.clone());
 }
 
 /// Like [`Span::advance`], but it never goes back.

@@ -1,0 +1,158 @@
+//! A call or cast from outside: it is answered from its receipt, rejected, or given a turn.
+
+use bytes::Bytes;
+use genserver::signature::{SignReply, Signature, Signatures};
+use genserver::{JsonRequest, SteppedReply, Tagged};
+use netkernel::Responder;
+use shards::{Broken, Rule};
+
+use super::commit::Cause;
+use super::key::{Active, Loaded, Waiter};
+use super::receipts::{Meaning, RequestId};
+use crate::error::Error;
+use crate::format::encoding::layout::Layout;
+use crate::format::refusals::Refusals;
+use crate::format::registers::{Put, with_layout};
+use crate::format::rows::Expiring;
+use crate::format::rows::turns::{Origin, StoredReceipt};
+use crate::format::wire::{self, Call, Delete, Identity, PutBack};
+use crate::leader::mailbox::Job;
+use crate::server::Server;
+use crate::turns::naming::Namer;
+
+impl Active {
+    pub(super) async fn call(&mut self, job: Job) -> Result<(), Broken> {
+        if job.responder.is_cancelled() {
+            return Ok(());
+        }
+        if let Identity::Part { attempt, refusals, prepares, .. } = job.call.identity {
+            return Box::pin(self.run_part(job, (attempt, refusals, prepares))).await;
+        }
+        let (is_discard, Job { mut call, mut signatures, callers, in_slot, responder, trace }) =
+            (job.is_discard(), job);
+        let mut request = RequestId::of(&call, &signatures);
+        if request.is_named && self.has_receipts_per_life() {
+            request.origin = in_slot.map_or(Origin::Unknown, Origin::Slot);
+            if let Some(reply) = Box::pin(self.replay_earlier_life(&request)).await? {
+                self.refuse(responder, reply);
+                return Ok(());
+            }
+        }
+        if let Some(reply) = self.replay(&call, &mut request).await? {
+            match self.deferred.iter_mut().find(|waiter| waiter.request.is_same(&request)) {
+                Some(waiter) => {
+                    waiter.responder = responder;
+                    waiter.request.is_signed = request.is_signed;
+                }
+                None => self.refuse(responder, reply),
+            }
+            return Ok(());
+        }
+        if is_discard {
+            return Box::pin(self.discard(request, responder)).await;
+        }
+        if call.message.is::<Delete>() {
+            return Box::pin(self.delete(request, responder)).await;
+        }
+        if call.message.is::<PutBack>() {
+            return Box::pin(self.put_back(&call.message.body, request, responder)).await;
+        }
+        self.sign_register(&mut call.message, &mut signatures);
+        let (server, timeout) = (self.load(false).await?, responder.remaining());
+        request.meaning = server.as_ref().ok().and_then(|server| meaning(&**server, &call, &request));
+        let error = match server {
+            Err(error) => error,
+            Ok(_) if call.is_cast => match self.check_cast(&call.message, &signatures.message).await {
+                Ok(message) => return self.store_cast(request, responder, message).await,
+                Err(error) => error,
+            },
+            Ok(_) if timeout.is_zero() => Error::timed_out_waiting(),
+            Ok(server) => {
+                // Another build may repeat an idempotency key, but not the call in a slot.
+                let sign_reply = if request.is_named { SignReply::Always } else { SignReply::IfNeeded };
+                let stage = || server.stage_call(&callers, &call.message, &signatures, sign_reply, timeout);
+                match trace.within(stage) {
+                    Ok(reply) => {
+                        let refusals = self.refusals(&call, &reply);
+                        let waiter = Waiter { request, responder, reply, expected: signatures.reply };
+                        return self.turn(Cause::Call(waiter, refusals)).await.map(drop);
+                    }
+                    Err(error) => error.into(),
+                }
+            }
+        };
+        self.refuse(responder, Err(error));
+        Ok(())
+    }
+
+    /// A write of a register comes with the signature of its value, which is stored if the value has no names.
+    pub(super) fn sign_register(&self, message: &mut Tagged, signatures: &mut Signatures) {
+        if !message.is::<Put>() {
+            return;
+        }
+        let signature = std::mem::take(&mut signatures.message);
+        if !signature.is_empty()
+            && let Some(signed) = with_layout(message, &Layout::Signature(signature))
+            && self.leader.stores_signatures()
+        {
+            *message = signed;
+        }
+    }
+
+    /// The replies that roll back the turn of a staged call.
+    fn refusals(&self, call: &Call, reply: &SteppedReply) -> Refusals {
+        let kind = &self.loaded.as_ref().expect("a call is staged").kind;
+        match kind.options().rolls_back_on_err && reply.is_result() {
+            true if call.message.is::<JsonRequest>() => Refusals::Json,
+            true => Refusals::Result,
+            false => Refusals::None,
+        }
+    }
+
+    /// The answer to a call, if a receipt forbids its turn.
+    async fn replay(
+        &mut self,
+        call: &Call,
+        request: &mut RequestId,
+    ) -> Result<Option<Result<Bytes, Error>>, Broken> {
+        let receipt = self.leader.get::<Expiring<StoredReceipt>>(&request.row).await?;
+        let Some(Expiring { value: stored, .. }) = receipt.filter(|_| self.leader.term.keeps(Rule::Receipts))
+        else {
+            return Ok(None);
+        };
+        let receipt = &stored.receipt;
+        if request.is_named && receipt.call != request.call && call.message.is::<JsonRequest>() {
+            let meaning = match Box::pin(self.load(false)).await? {
+                Ok(server) => meaning(server, call, request),
+                Err(error) => return Ok(Some(Err(error))),
+            };
+            if let Some(meaning) = meaning
+                && self.leader.read(|cached| meaning.is_that_of(cached, &request.row, receipt.call)).await?
+            {
+                request.call = receipt.call;
+            }
+        }
+        Ok(request.replay(stored))
+    }
+
+    /// A cast from outside as it is stored, if the server can handle it.
+    async fn check_cast(&mut self, message: &Tagged, signature: &Signature) -> Result<Tagged, Error> {
+        let Loaded { kind, server, stored } = self.loaded.as_mut().expect("the caller has loaded it");
+        let (message, signature) = server.check_cast(message, signature)?;
+        let options = kind.options();
+        if let Some(check) = options.check_foreign_cast(&message) {
+            self.activity.run(options.turn_timeout, false, check).await??;
+        }
+        let transcoder = server.transcoder(&message);
+        Namer::new(&self.leader, stored.has_names, stored.newest).name(message, transcoder, signature)
+    }
+
+    /// Answers a call that has no turn. The answer still waits at the gate, because it may rest on uncommitted rows.
+    pub(super) fn refuse(&self, responder: Responder, reply: Result<Bytes, Error>) {
+        self.leader.reply(&mut self.leader.state(), responder, wire::reply(reply));
+    }
+}
+
+fn meaning(server: &dyn Server, call: &Call, request: &RequestId) -> Option<Meaning> {
+    Meaning::of(call, &request.is_named.then(|| server.translate(&call.message, call.is_cast))??)
+}

@@ -1,0 +1,92 @@
+//! The turn of a reminder or a stored message that is due.
+
+use shards::Broken;
+
+use super::commit::Cause;
+use super::key::Active;
+use crate::format::wire::Ask;
+use crate::messages::calls;
+use crate::reminders::crashes::Verdict;
+use crate::reminders::failing::Failure;
+use crate::reminders::items::Item;
+use crate::turns::naming;
+
+impl Active {
+    /// Gives one reminder or message its turn. Returns false if none is due.
+    pub(super) async fn handle_due(&mut self, woken_ms: u64) -> Result<bool, Broken> {
+        if self.leader.term.is_read_only {
+            return Ok(false);
+        }
+        let woken_ms = woken_ms.max(self.woken_ms);
+        // The clock may have gone back since the key was woken.
+        let until_ms = if woken_ms > 0 { woken_ms.min(self.leader.term.clock.now().earliest_ms) } else { 0 };
+        if until_ms < woken_ms {
+            self.leader.state().timers.expect_due(until_ms);
+        }
+        self.woken_ms = until_ms;
+        let Some(item) = self.items.next_due(until_ms).await? else {
+            self.watch.end();
+            return Ok(false);
+        };
+        if calls::is_stale(&self.leader, &item) {
+            return Box::pin(calls::withdraw_stale(&self.leader, &self.key, item.row)).await.map(|()| true);
+        }
+        // A node may lead before its program spawns the kind. That attempt runs no code, and so clears no suspicion.
+        let is_stand_in = match self.leader.node.kind(self.key.kind()) {
+            Ok(_) => false,
+            Err(_) if self.leader.node.stand_in(self.key.kind()).is_some() => true,
+            Err(error) => return self.fail(&item, Failure::Turn(error)).await.map(|()| true),
+        };
+        match self.watch.examine(&mut self.items, &item, until_ms).await? {
+            Verdict::Later => return Ok(false),
+            Verdict::Hold(item, crashes) => self.fail(&item, Failure::Crashes(crashes)).await?,
+            Verdict::Run(alone) => {
+                self.run_item(&item, until_ms).await?;
+                alone.into_iter().for_each(|alone| self.watch.finish(alone));
+            }
+        }
+        // The program may spawn the kind at any time.
+        if is_stand_in {
+            self.unload(Vec::new());
+        }
+        Ok(true)
+    }
+
+    async fn run_item(&mut self, item: &Item, until_ms: u64) -> Result<(), Broken> {
+        let mut changed = None;
+        if self.loaded.is_none() {
+            if let Err(error) = self.load(item.scheduled.failures > 0).await? {
+                return self.fail(item, Failure::Turn(error)).await;
+            }
+            // `init` may have cancelled it, or given it another message.
+            changed =
+                self.items.read(item.row.clone()).await?.filter(|item| item.scheduled.due_ms <= until_ms);
+            if changed.is_none() {
+                return Ok(());
+            }
+        }
+        let item = changed.as_ref().unwrap_or(item);
+        if let Some(ask) = Ask::of(item) {
+            return Box::pin(self.run_ask(item, &ask)).await;
+        }
+        let server = &mut self.loaded.as_mut().expect("it is loaded").server;
+        let message = naming::readable(&self.leader.node.system, &mut **server, &item.scheduled.message);
+        server.effects().due_ms = item.name.as_ref().map(|_| item.scheduled.due_ms);
+        match message.and_then(|message| Ok(server.stage_cast(&message)?)) {
+            Ok(()) => self.turn(Cause::Due(item)).await.map(drop),
+            Err(error) => {
+                server.effects().due_ms = None;
+                self.fail(item, Failure::Turn(error)).await
+            }
+        }
+    }
+
+    /// Postpones an item that gets no turn. The sender of a call decides itself whether to retry it.
+    async fn fail(&mut self, item: &Item, failure: Failure) -> Result<(), Broken> {
+        self.report(&failure.error());
+        match Ask::of(item) {
+            Some(ask) => Box::pin(self.reject_ask(item, &ask, failure.error())).await,
+            None => Box::pin(self.items.postpone(item, failure)).await,
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Makes the server of a key from its stored state.
+
+use std::sync::Arc;
+
+use shards::Broken;
+
+use super::commit::Cause;
+use super::key::{Active, Found, Loaded};
+use super::stored::{Codec, Stored};
+use crate::collections::{Source, with_form};
+use crate::effects::Effects;
+use crate::error::Error;
+use crate::format::registers::KIND_PREFIX;
+use crate::format::rows::indexes;
+use crate::format::rows::reminders::{mark, scheduled};
+use crate::format::rows::turns::{named_receipt, state};
+use crate::server::Server;
+
+impl Active {
+    /// Reads the state, and prefetches the other rows that turns read. Only this task changes the state, and it does
+    /// not expire while the task runs.
+    pub(super) fn find(&self) -> impl Future<Output = Result<Found, Broken>> + use<> {
+        let key = &self.key;
+        let mut beside = vec![scheduled(key), mark(key), indexes::of_key(key)];
+        beside.extend(self.has_receipts_per_life().then(|| named_receipt(key, "")));
+        let lookup = self.leader.state().gate.look_up(state(key.as_str())).prefetching(beside);
+        async { lookup.get().await.map(Found) }
+    }
+
+    /// The key's server. If it is not in memory, it is read and its `init` has a turn. `is_retry`: for an item that has failed.
+    pub(super) async fn load(&mut self, is_retry: bool) -> Result<Result<&mut dyn Server, Error>, Broken> {
+        if self.loaded.is_none() {
+            // The new server would hide the loss of the last one.
+            self.items.watch_server(false).await?;
+            let Found(row) = match self.found.take() {
+                Some(found) => found,
+                None => self.find().await?,
+            };
+            if row.is_none() && self.has_receipts_per_life() {
+                Box::pin(self.remove_void_receipts()).await?;
+            }
+            let numbers = self.leader.state().gate.numbers();
+            let (system, has_names, newest) =
+                (&self.leader.node.system, self.has_names()?, self.leader.form()?);
+            let loaded = self.leader.node.kind_or_stand_in(self.key.kind()).and_then(|kind| {
+                let effects = Effects::new(self.key.clone(), Arc::clone(&numbers), &self.leader);
+                let (key, leader) = (self.key.clone(), Arc::downgrade(&self.leader));
+                let source = Arc::new(Source { key, leader, activity: Arc::clone(&self.activity), numbers });
+                let (mut server, ignored) = with_form(newest, || {
+                    kind.load(system, effects, &source, row.as_ref().map(|row| &row.value))
+                })?;
+                let stored = Stored::new(
+                    &mut Codec { system, kind: &*kind, server: &mut *server },
+                    source,
+                    (row, &ignored),
+                    (has_names, newest),
+                )?;
+                Ok(Loaded { kind, server, stored })
+            });
+            match loaded {
+                Ok(loaded) => self.activity.loaded(self.loaded.insert(loaded).server.pid().clone()),
+                Err(error) => return Ok(Err(error)),
+            }
+            if let Err(error) = self.turn(Cause::Init { is_retry }).await? {
+                return Ok(Err(error));
+            }
+        }
+        Ok(Ok(&mut *self.loaded.as_mut().expect("`init` has succeeded").server))
+    }
+
+    /// Gives the state a newer form from now on, if the store's version has risen since it was loaded.
+    pub(super) fn follow_version(&mut self) -> Result<(), Error> {
+        let (Ok(has_names), Ok(newest), Some(Loaded { kind, server, stored })) =
+            (self.has_names(), self.leader.form(), &mut self.loaded)
+        else {
+            return Ok(());
+        };
+        let mut codec = Codec { system: &self.leader.node.system, kind: &**kind, server: &mut **server };
+        stored.follow_version(&mut codec, has_names, newest)
+    }
+
+    /// Callers of any release decode the states of registers themselves.
+    fn has_names(&self) -> Result<bool, Broken> {
+        Ok(!self.key.kind().starts_with(KIND_PREFIX) && self.leader.is_upgraded()?)
+    }
+}
