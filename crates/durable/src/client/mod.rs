@@ -192,8 +192,9 @@ impl Client {
             (message, signatures) = *older;
         }
         loop {
-            if message.body.len() > TURN_BYTES_MAX {
-                return Err(Error::TooLarge { bytes: message.body.len(), max: TURN_BYTES_MAX });
+            let bytes = without_keep(&message).as_ref().unwrap_or(&message).body.len();
+            if bytes > TURN_BYTES_MAX {
+                return Err(Error::TooLarge { bytes, max: TURN_BYTES_MAX });
             }
             let operation = |identity| {
                 Operation::Call(Call { key: key.clone(), message: message.clone(), is_cast, identity })

@@ -84,9 +84,13 @@ impl<T: Wire> Read<T> {
 
     /// Decodes a row, or its absence.
     pub(crate) fn of_row(system: &System, row: Option<&[u8]>) -> Result<Self, Error> {
-        let decode = |row| postcard::from_bytes(&postcard::from_bytes::<Expiring<Tagged>>(row)?.value.body);
-        Self::of(system, row.map(decode).transpose().map_err(|_| Error::UnreadableReply)?.unwrap_or_default())
+        Self::of(system, row.map(register_in).transpose()?.unwrap_or_default())
     }
+}
+
+fn register_in(row: &[u8]) -> Result<Register, Error> {
+    let state = postcard::from_bytes::<Expiring<Tagged>>(row);
+    state.and_then(|state| postcard::from_bytes(&state.value.body)).map_err(|_| Error::UnreadableReply)
 }
 
 impl<T: Wire> Registers<T> {
@@ -157,9 +161,12 @@ impl<T: Wire> Registers<T> {
     }
 
     /// The keys that begin with `prefix` and their values, in key order. They are read in pages, and are not one snapshot.
+    ///
+    /// It stores a random default, as [`get`](Self::get) does.
     pub fn scan(&self, prefix: &str) -> Entries<T> {
         let (client, kind) = self.servers.parts();
-        Entries { scan: Scan::new(Arc::clone(client), kind, prefix, true), value: PhantomData }
+        let scan = Scan::new(Arc::clone(client), kind, prefix, true);
+        Entries { scan, servers: self.servers.clone(), unsettled: None, value: PhantomData }
     }
 
     /// Reports every later change of the keys that begin with `prefix`, or that it has missed some.
@@ -284,13 +291,16 @@ impl IntoFuture for Write {
 #[must_use = "nothing is read until `next` is awaited"]
 pub struct Entries<T> {
     scan: Scan,
+    servers: Durable<Register>,
+    /// The next key, while its random default is being stored.
+    unsettled: Option<String>,
     value: PhantomData<fn() -> T>,
 }
 
 impl<T: Wire> Entries<T> {
     /// Begins after this key, for example after the last one of the previous page.
     pub fn after(self, key: &str) -> Self {
-        Self { scan: self.scan.after(key), ..self }
+        Self { scan: self.scan.after(key), unsettled: None, ..self }
     }
 
     /// The next key and its value, or `None` at the end. It is cancel safe.
@@ -299,8 +309,24 @@ impl<T: Wire> Entries<T> {
     ///
     /// After [`Error::Unavailable`] the next call continues at the same place, and after [`Error::UnreadableState`] at the next key.
     pub async fn next(&mut self) -> Result<Option<(String, Read<T>)>, Error> {
-        let Some((key, row)) = self.scan.next().await? else { return Ok(None) };
-        Ok(Some((key, Read::of_row(&self.scan.client.system, Some(&row))?)))
+        loop {
+            if let Some(key) = self.unsettled.clone() {
+                let registers = Registers::<T> { servers: self.servers.clone(), value: PhantomData };
+                let read = registers.get(&key).await;
+                if !matches!(read, Err(Error::Unavailable { .. })) {
+                    self.unsettled = None;
+                }
+                let read = read?;
+                if read.value.is_some() {
+                    return Ok(Some((key, read)));
+                }
+            }
+            let Some((key, row)) = self.scan.next().await? else { return Ok(None) };
+            match Read::settled(&self.scan.client.system, register_in(&row)?)? {
+                (read, None) => return Ok(Some((key, read))),
+                (_, Some(_)) => self.unsettled = Some(key),
+            }
+        }
     }
 }
 

@@ -29,8 +29,12 @@ pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes
 }
 
 /// Like [`encode`], with the fields of `old` that this build does not know.
-pub(super) fn replace<T: Serialize + DeserializeOwned>(old: &[u8], value: &T) -> Result<Bytes, String> {
-    forms::replace_at(Place::Value, old, value, NEWEST.get())
+pub(super) fn replace<T: Serialize + DeserializeOwned>(
+    place: Place,
+    old: &[u8],
+    value: &T,
+) -> Result<Bytes, String> {
+    forms::replace_at(place, old, value, NEWEST.get())
 }
 
 /// A [`settle`] of some type.
@@ -43,7 +47,7 @@ pub(super) enum Read {
     InRange,
 }
 
-/// Stores an element that a handler has read, if a default may give it another value next time.
+/// Notes that a handler has read an element, and stores it if a default may give it another value next time.
 pub(super) fn settle<T: Serialize + DeserializeOwned>(
     handle: &Handle,
     (key, stored): (&Bytes, &Bytes),
@@ -51,6 +55,9 @@ pub(super) fn settle<T: Serialize + DeserializeOwned>(
     ignored: &Ignored,
     how: Read,
 ) {
+    if !ignored.is_empty() {
+        handle.core().partly_read.insert(key.clone());
+    }
     if !ignored.lacks_fields && !ignored.is_partial {
         return;
     }

@@ -1,7 +1,7 @@
 //! What a map and a log have in common: their uncommitted changes, their way to the stored rows, and their place in a state.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
@@ -34,6 +34,8 @@ pub(super) struct Core {
     pub(super) stored: Option<Header>,
     /// By ordered key. `None` deletes a stored row.
     pub(super) changes: BTreeMap<Bytes, Option<Bytes>>,
+    /// The rows that this turn has read, and that may have unknown fields. Only those can come back edited.
+    pub(super) partly_read: BTreeSet<Bytes>,
     /// A log has none.
     pub(super) gaps: Gaps,
     /// Whether it has changed since its server was loaded, or since the last turn.
@@ -72,6 +74,7 @@ impl Handle {
             header,
             stored: None,
             changes,
+            partly_read: BTreeSet::new(),
             gaps: Gaps::default(),
             is_dirty: false,
             owner,
@@ -94,6 +97,10 @@ impl Handle {
         assert!(!matches!(core.owner, Owner::Gone), "{GONE}");
         core.is_dirty = true;
         core
+    }
+
+    pub(crate) fn end_turn(&self) {
+        self.core().partly_read.clear();
     }
 
     /// Fails the turn when it ends.

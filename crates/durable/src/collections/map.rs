@@ -14,6 +14,7 @@ use super::elements;
 use super::handle::Handle;
 use super::range::Rows;
 use super::state_keys::order_in_turn;
+use crate::format::encoding::identity::Place;
 use crate::format::encoding::keys::{self, KeyModel, Order};
 use crate::format::encoding::{self, ordered};
 use crate::format::rows::collections::Header;
@@ -106,6 +107,9 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
 
     /// Sets the value of a key, and returns whether the key is new. Fields of the old value that this build does not know are kept.
     /// They stay with the key, and do not follow a value that is inserted elsewhere.
+    ///
+    /// The turn fails if those fields may belong to a value that this one replaces. To edit such a row, [`get`](Self::get) it first. To
+    /// replace it, [`remove`](Self::remove) it first.
     pub async fn insert(&mut self, key: K, value: V) -> bool {
         let encoded = keys::encode(&key).and_then(|key| Ok((key, elements::encode(&value)?)));
         let Ok((key, mut encoded)) = encoded.inspect_err(|reason| self.handle.reject(reason)) else {
@@ -115,8 +119,9 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         if let Some(old) = old.as_ref().filter(|old| **old != encoded) {
             let (_, ignored) = self.handle.decode::<V>(old).await;
             if !ignored.is_empty() {
-                let full = elements::replace(old, &value);
-                match full {
+                let was_read = self.handle.core().partly_read.contains(&key);
+                let place = if was_read { Place::Value } else { Place::Nested };
+                match elements::replace(place, old, &value) {
                     Ok(full) => encoded = full,
                     Err(reason) => return self.handle.fail(crate::Error::rolled_back(reason)).await,
                 }

@@ -185,7 +185,7 @@ impl Put {
         Ok((put, outline))
     }
 
-    /// A value that nearly fills a call has no room for an outline.
+    /// Only the outline of a large recursive value does not fit.
     pub(crate) fn keeping(self, keep: Option<Keep>) -> Self {
         let Some((keep, value)) = keep.zip(self.value.as_ref()) else { return self };
         let encoded = encode(&keep);
@@ -303,8 +303,8 @@ fn is_fixed<T: Wire>() -> bool {
 pub(crate) const KIND_PREFIX: &str = "$";
 /// The version of the store whose nodes read a [`Keep`].
 pub(crate) const KEEP_VERSION: u32 = 4;
-/// It leaves room for the tag and the lengths.
-const WITH_KEEP_BYTES_MAX: usize = TURN_BYTES_MAX - 256;
+/// An outline does not count towards the limit of a call, but must fit into a message of the mesh.
+const WITH_KEEP_BYTES_MAX: usize = TURN_BYTES_MAX + (256 << 10);
 /// No CBOR begins with it.
 const LAYOUT_MARK: u8 = 0xFF;
 /// The types that cannot gain a field.

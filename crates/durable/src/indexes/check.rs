@@ -148,7 +148,7 @@ impl<'a> Check<'a> {
                 tracing::warn!(
                     kind = self.name,
                     index = name,
-                    "an index is built again: its function is not pure, or has changed without its revision"
+                    "an index is built again: its function is not pure"
                 );
             } else {
                 tracing::info!(

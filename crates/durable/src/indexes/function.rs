@@ -18,7 +18,7 @@ pub(crate) struct Function<S> {
     values: Box<Encoder<S>>,
     /// Tells it from the other functions of its program. `None` for a closure that captures values, such as settings.
     code: Option<u64>,
-    /// The program's promise that all functions with this revision are equal.
+    /// A higher layer's promise that all functions with this revision are equal.
     revision: Option<String>,
     fingerprint: OnceLock<Fingerprint>,
 }
@@ -42,13 +42,10 @@ impl<S: 'static> Function<S> {
         }
     }
 
-    pub(crate) fn of_pointer<K: Serialize + 'static>(
-        values: fn(&S) -> Vec<K>,
-        revision: Option<&str>,
-    ) -> Self {
+    pub(crate) fn of_pointer<K: Serialize + 'static>(values: fn(&S) -> Vec<K>) -> Self {
         // Each process has the program at another address, but its functions keep their distances.
         let offset = (values as *const ()).addr().wrapping_sub((hash as *const ()).addr());
-        Self { code: Some(hash(TypeId::of::<(S, K)>(), offset)), ..Self::new(values, revision) }
+        Self { code: Some(hash(TypeId::of::<(S, K)>(), offset)), ..Self::new(values, None) }
     }
 
     /// The ordered values that a state has in the index.
@@ -95,8 +92,8 @@ mod tests {
         let functions: [fn() -> Function<u8>; 4] = [
             || Function::new(|state: &u8| Some(*state), None),
             || Function::new(|state: &u8| Some(*state / 2), None),
-            || Function::of_pointer(|state| vec![*state], None),
-            || Function::of_pointer(|state| vec![*state / 2], None),
+            || Function::of_pointer(|state| vec![*state]),
+            || Function::of_pointer(|state| vec![*state / 2]),
         ];
         let mut seen = Vec::new();
         for function in functions {

@@ -111,7 +111,7 @@ impl<S: GenServer + Wire> Server<S> {
     /// It must be a pure function. A deploy may change it, as [`Kind::index`] describes.
     #[must_use]
     pub const fn index<K: SortKey>(self, name: &'static str, values: fn(&S) -> Vec<K>) -> Index<S, K> {
-        Index { kind: self, name: checked(name, NAME_BYTES_MAX), values, revision: None }
+        Index { kind: self, name: checked(name, NAME_BYTES_MAX), values }
     }
 
     /// A [`Map`] or [`Log`] in the state. `path` is the field's name as serde writes it, or a path such as `carts.open`.
@@ -158,20 +158,9 @@ pub struct Index<S, K> {
     kind: Server<S>,
     name: &'static str,
     values: fn(&S) -> Vec<K>,
-    revision: Option<&'static str>,
 }
 
 impl<S, K> Index<S, K> {
-    /// Promises that all builds with this revision have the same function. After a deploy, queries then do not wait until each shard
-    /// has read all its states. Use it for a kind with millions of keys.
-    ///
-    /// **Change it whenever the function's results may change**, also through a function that it calls or a field's default.
-    /// Otherwise queries get the old entries until a check in the background, of 1,000 states a second, finds a difference.
-    #[must_use]
-    pub const fn revision(self, revision: &'static str) -> Self {
-        Self { revision: Some(revision), ..self }
-    }
-
     /// The kind that it orders.
     #[must_use]
     pub const fn kind(self) -> Server<S> {
@@ -183,7 +172,7 @@ impl<S: GenServer + Wire> Kind<S> {
     /// Maintains a declared index, as [`index`](Self::index) describes.
     #[must_use]
     pub fn indexed_by<K: SortKey>(self, index: Index<S, K>) -> Self {
-        self.with_index(index.name, Function::of_pointer(index.values, index.revision))
+        self.with_index(index.name, Function::of_pointer(index.values))
     }
 }
 

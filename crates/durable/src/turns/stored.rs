@@ -169,6 +169,7 @@ impl Stored {
     pub(super) fn after_turn(&self, codec: &mut Codec<'_>) -> Result<After, Error> {
         let (encoded, handles) =
             codec.encode(&self.collections.source, self.has_names.then_some(self.form))?;
+        handles.iter().for_each(Handle::end_turn);
         let is_changed = encoded != self.encoded || owned::is_dirty(&handles) || self.is_unsettled;
         let change = is_changed.then(|| self.change(codec, &encoded, &handles)).transpose()?;
         Ok(After { encoded, handles, change })
@@ -218,8 +219,29 @@ impl Stored {
         Ok(Change { value, name_bytes, collections, indexed, unknown })
     }
 
-    /// Reads a state back, and gives it the other form if it needs that. `known` is the same without unknown fields.
+    /// Like [`choose_form`](Self::choose_form), and marks its ids, which a later build with reordered variants would take for strings.
     fn examine(&self, codec: &mut Codec<'_>, value: &mut Tagged, known: &Tagged) -> Result<Values, Unsound> {
+        let (values, ignored) = self.choose_form(codec, value, known)?;
+        if ignored.has_untagged
+            && self.unknown.is_none()
+            && let Some(body) = codec.server.encode_marked(&self.collections.source, Form::of(&value.body))
+            && body.len() != value.body.len()
+        {
+            let marked = Tagged { body: body.into(), ..value.clone() };
+            if codec.kind.examine(codec.system, &marked).is_ok() {
+                *value = marked;
+            }
+        }
+        Ok(values)
+    }
+
+    /// Reads a state back, and gives it the other form if it needs that. `known` is the same without unknown fields.
+    fn choose_form(
+        &self,
+        codec: &mut Codec<'_>,
+        value: &mut Tagged,
+        known: &Tagged,
+    ) -> Result<(Values, Ignored), Unsound> {
         let examined = codec.kind.examine(codec.system, value).and_then(|(values, ignored)| {
             if ignored.may_differ {
                 codec.server.check_variants(codec.system, &value.body).map_err(Unsound::Unreadable)?;
@@ -230,7 +252,7 @@ impl Stored {
         if is_final
             || examined.as_ref().is_ok_and(|(_, ignored)| forms::is_certain(&value.body, self.form, ignored))
         {
-            return examined.map(|(values, _)| values);
+            return examined;
         }
         let source = &self.collections.source;
         let may_differ = !examined.as_ref().is_ok_and(|(_, ignored)| !ignored.may_differ);
@@ -246,10 +268,10 @@ impl Stored {
             .choose(self.form, &|body, form| codec.rewrite(known, body, form))
             .map_err(Unsound::Unreadable)?;
         if self.unknown.is_some() || chosen == value.body {
-            return examined.map(|(values, _)| values);
+            return examined;
         }
         value.body = chosen;
-        codec.kind.examine(codec.system, value).map(|(values, _)| values)
+        codec.kind.examine(codec.system, value)
     }
 
     fn warn_of_no_names(&self) {

@@ -41,6 +41,7 @@ fn new<T>(value: T) -> New<T> {
 #[derive(Default, Serialize, Deserialize, Wire)]
 struct Office {
     emails: Map<u8, Old<String>>,
+    phones: Map<u8, Old<u64>>,
 }
 
 #[server]
@@ -59,6 +60,16 @@ impl Office {
         }
     }
 
+    async fn set_phone(&mut self) {
+        self.phones.insert(0, Old { value: 199 }).await;
+    }
+
+    async fn edit_phone(&mut self, step: u64) {
+        let mut phone = self.phones.get(&0).await.unwrap();
+        phone.value += step;
+        self.phones.insert(0, phone).await;
+    }
+
     async fn set_email(&mut self, removes: bool) {
         if removes {
             self.emails.remove(&0).await;
@@ -71,12 +82,18 @@ impl Office {
 #[wire(tag = "office")]
 struct NewOffice {
     emails: Map<u8, New<String>>,
+    phones: Map<u8, New<u64>>,
 }
 
 #[server]
 impl NewOffice {
     async fn fill(&mut self) {
         self.emails.insert(0, new("ada@example.org".to_owned())).await;
+        self.phones.insert(0, new(100)).await;
+    }
+
+    async fn phone(&self) -> Option<New<u64>> {
+        self.phones.get(&0).await
     }
 }
 
@@ -291,6 +308,35 @@ fn a_row_that_may_be_replaced_inherits_nothing() {
 }
 
 #[test]
+fn a_row_of_numbers_keeps_a_newer_field_only_if_its_turn_has_read_it() {
+    on_build(1, program::<NewOffice>(), async |site| {
+        site.with(async |store| store.kind::<NewOffice>("offices").key("a").fill().await).await?;
+        site.switch_to(program::<Office>()).await;
+        for step in [0, 1] {
+            site.with(async move |store| store.kind::<Office>("offices").key("a").edit_phone(step).await)
+                .await?;
+            let replaced =
+                site.with(async |store| store.kind::<Office>("offices").key("a").set_phone().await);
+            assert!(names_the_field(&replaced.await.unwrap_err()));
+        }
+        site.switch_to(program::<NewOffice>()).await;
+        let phone = site.with(async |store| store.kind::<NewOffice>("offices").key("a").phone().await);
+        assert_eq!(phone.await?, Some(new(101)));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_value_that_fills_a_call_erases_no_field() {
+    with_store(|store| async move {
+        set(&store, new(String::new())).await?;
+        let written = set(&store, Old { value: "x".repeat((1 << 20) - 250) }).await;
+        assert_eq!(get::<New<String>>(&store).await.limit, Some(900), "{written:?}");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_random_default_of_a_register_stays_once_it_is_read() {
     #[derive(Debug, PartialEq, Serialize, Deserialize, Wire)]
     #[wire(tag = "plan")]
@@ -304,6 +350,9 @@ fn a_random_default_of_a_register_stays_once_it_is_read() {
         assert_eq!(store.registers::<New<u8>>("plans").get("a").await?.version(), version);
         let plans = store.registers::<WithToken>("plans");
         assert_eq!(plans.get("a").await?, plans.get("a").await?);
+        store.registers("plans").set("b", Old { value: 1_u8 }).await?;
+        let (_, scanned) = plans.scan("b").next().await?.unwrap();
+        assert_eq!(scanned, plans.get("b").await?);
         Ok(())
     });
 }

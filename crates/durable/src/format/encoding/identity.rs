@@ -11,9 +11,9 @@ use super::Tree;
 pub(crate) enum Place {
     /// The whole state of a key or input of a run. It is always the same one.
     State,
-    /// The whole value of a row, a register or an entry of a map. Its key names it.
+    /// The whole value of a row that the turn has read, a register or an entry of a map. Its key names it.
     Value,
-    /// In a field or a list.
+    /// In a field or a list, or a row that is overwritten unread.
     Nested,
     /// Within a struct that is [`Identity::Other`].
     InOther,
