@@ -87,7 +87,9 @@ def test_a_rollback_keeps_what_its_class_lacks_and_an_upgrade_drops_it(deploy: D
         for name, item in cart.stock.items(start="tea"):
             item.count += 1
             cart.stock[name] = item
-        cart.stock["jam"] = Item(40)
+        with pytest.raises(Error, match="`colour`"):
+            cart.stock["jam"] = Item(40)
+        cart.stock["jam"] = Item(10 * cart.stock["jam"].count)
 
     def show(cart: NewCart) -> object:
         items = [cart.best, *cart.items, *(item for _, item in cart.stock.items())]

@@ -83,7 +83,7 @@ def test_a_rollback_keeps_the_fields_that_its_model_lacks(deploy: Deploy, older:
         cart.best = cart.best.model_copy()
         cart.items.insert(0, Item(count=20))
         cart.named[7].count = 30
-        cart.stock["tea"] = Item(count=40)
+        cart.stock["tea"] = Item(count=10 * cart.stock["tea"].count)
 
     def show(cart: NewCart) -> object:
         items = [cart.best, *cart.items, cart.named[7], cart.stock["tea"]]

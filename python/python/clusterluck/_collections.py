@@ -29,6 +29,8 @@ class Rows:
         self.watched: dict[tuple[int, str], list[_Read]] = {}
         """The values that were read, by slot and key."""
         self.reads = 0
+        self.partly_read: set[tuple[int, str]] = set()
+        """The rows with unknown fields that the handler has read."""
         self.adopt_fields: Callable[[], object] = lambda: None
         """Gives the collections in the server's fields their declared types."""
 
@@ -102,6 +104,8 @@ class Collection(_values.InRows):
     def _read(self, key: str, text: str) -> _Read:
         unknown, rows = Unknown(), self._rows
         value = unknown.read(_values.load(text), self._types()[1], f"the row {key}")
+        if unknown:
+            rows.partly_read.add((self._slot, key))
         if isinstance(value, str | int | float) or rows.reads >= WATCHED_MAX:
             return _Read(value, text, unknown)
         read = _Read(value, _values.dump(value), unknown)
@@ -265,8 +269,11 @@ class Map(Collection, Generic[K, V]):
         for read in self._rows.watched.get((self._slot, key), ()):
             if read.value is value:
                 return read.unknown
-        old = self._get(key)
-        return None if old is None else old.unknown
+        unknown, text = Unknown(), self._execute({"get": key})
+        if text is not None:
+            unknown.read(_values.load(text), self._types()[1], f"the row {key}")
+        unknown.may_be_edited = (self._slot, key) in self._rows.partly_read
+        return unknown
 
 
 def bounds(start: object, stop: object, prefix: object, reverse: bool, of: Any) -> dict[str, object]:

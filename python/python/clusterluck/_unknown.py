@@ -23,6 +23,8 @@ class Unknown:
     def __init__(self) -> None:
         self._fields: _models.UnknownFields = {}
         self._before: dict[Path, Any] = {}
+        self.may_be_edited = True
+        """False for a row that is overwritten unread. Its key then does not name it."""
 
     def read(self, plain: Any, of: Any, at: str = "it") -> Any:
         """Converts plain data into a value of that type, and remembers what the type lacks."""
@@ -53,7 +55,8 @@ class Unknown:
         if len(removed) == 1 and removed.keys() == added.keys():
             (path,) = removed
             unknown = self._fields[id(removed[path])][1] if id(removed[path]) in self._fields else {}
-            if all(each is None for each in unknown.values()) or _is_copy(removed[path], added[path], path):
+            has_key = isinstance(path[-1], _Key) if path else self.may_be_edited
+            if all(each is None for each in unknown.values()) or _is_copy(removed[path], added[path], has_key):
                 yield removed.pop(path), added.pop(path)
         for old in removed.values():
             if added and id(old) in self._fields:
@@ -64,13 +67,12 @@ class Unknown:
                 )
 
 
-def _is_copy(old: object, new: object, path: Path) -> bool:
+def _is_copy(old: object, new: object, has_key: bool) -> bool:
     """Whether `new` stands for the same thing. Its key, its `id` or its texts must name it."""
     fields = {name: getattr(old, name) for name in _types.field_names(type(old)) or ()}
     kept = {name: value for name, value in fields.items() if value == getattr(new, name)}
     if fields.get("id") is not None:
         return "id" in kept
-    has_key = not path or isinstance(path[-1], _Key)
     if any(_may_name(name, value) for name, value in fields.items() if name not in kept):
         return has_key and any(value and not isinstance(value, bool | Enum) for value in kept.values())
     if has_key or any(_may_name(*field) for field in kept.items()):
