@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use genserver::__private::SkippedData;
 use genserver::cbor::{self, Form, Transcoder};
-use genserver::signature::{Signature, Signatures};
+use genserver::signature::{SignReply, Signature, Signatures};
 use genserver::{
     Callers, Exit, GenServer, JsonError, JsonFailure, JsonRequest, Outcome, Pid, Stepped, SteppedReply,
     System, Tagged, Wire,
@@ -30,6 +30,7 @@ pub(crate) trait Server: Send {
         callers: &Callers,
         message: &Tagged,
         signatures: &Signatures,
+        sign_reply: SignReply,
         timeout: Duration,
     ) -> Result<SteppedReply, JsonError>;
     fn stage_cast(&mut self, message: &Tagged) -> Result<(), JsonError>;
@@ -60,6 +61,8 @@ pub(crate) trait Server: Send {
         source: &Arc<Source>,
         form: Option<Form>,
     ) -> Result<(Tagged, Vec<Handle>), Error>;
+    /// The state with a mark on each kind of id, time or decimal in an untagged enum. Between two turns only.
+    fn encode_marked(&mut self, source: &Arc<Source>, form: Form) -> Option<Vec<u8>>;
     /// Fails if this encoding of the state would be read with another variant. Between two turns only.
     fn check_variants(&mut self, system: &System, body: &[u8]) -> Result<(), String>;
     /// That of the state in postcard. Between two turns only.
@@ -76,10 +79,11 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         callers: &Callers,
         message: &Tagged,
         signatures: &Signatures,
+        sign_reply: SignReply,
         timeout: Duration,
     ) -> Result<SteppedReply, JsonError> {
         if is_signed(signatures) {
-            self.stage_signed_call(callers, message, signatures, timeout)
+            self.stage_signed_call(callers, message, signatures, sign_reply, timeout)
         } else {
             self.stage_call_from(callers, message, timeout)
         }
@@ -177,9 +181,14 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         Ok((Tagged { tag: S::TAG.to_owned(), version: S::VERSION, body }, handles))
     }
 
+    fn encode_marked(&mut self, source: &Arc<Source>, form: Form) -> Option<Vec<u8>> {
+        let (state, _) = self.parts().expect("no turn is running");
+        contain(|| in_state(Some(source), true, || cbor::encode_unread(state, form)).0).ok()?.ok()
+    }
+
     fn check_variants(&mut self, system: &System, body: &[u8]) -> Result<(), String> {
         let (state, _) = self.parts().expect("no turn is running");
-        let check = || system.scope(|| cbor::check_variants_in::<S>(state, body));
+        let check = || system.scope(|| cbor::check_variants_of::<S>(state, body));
         let checked = contain(|| in_state(None, true, check).0).map_err(|_| "decoding it panicked")?;
         checked.map_err(|error| error.to_string())
     }

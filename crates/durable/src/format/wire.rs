@@ -17,7 +17,7 @@ use crate::status::Collection;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Operation {
     /// The handler's reply. Since 0.1.3 a trailer has the [`Callers`], since 0.1.4 the [`declared_tags`], and since 0.1.5 the
-    /// [`slot_call`] and the [`signatures`].
+    /// other parts of a [`Trailer`].
     Call(Call),
     /// Each [`FullInbox`] among their keys, or nothing from 0.1.2. The messages are in the order of their numbers.
     Deliver { source: ShardId, generation: u64, messages: Vec<(u64, Message)> },
@@ -392,17 +392,22 @@ pub(crate) fn declared_tags(trailer: &[u8]) -> Vec<Option<&str>> {
     postcard::from_bytes::<(Callers, _)>(trailer).map(|(_, tags)| tags).unwrap_or_default()
 }
 
-/// What tells the retries of a call with an idempotency key from other calls with that key. Earlier releases send none.
-pub(crate) fn slot_call(trailer: &[u8]) -> Option<SlotCall> {
-    postcard::from_bytes::<(Callers, Vec<Option<&str>>, Option<SlotCall>)>(trailer).ok()?.2
+/// What follows a call or a transaction. An earlier release sends only the first parts, or none.
+pub(crate) struct Trailer {
+    pub(crate) callers: Callers,
+    /// Tells the retries of a call with an idempotency key from other calls with that key.
+    pub(crate) in_slot: Option<SlotCall>,
+    /// Those of each call. A write of a register has the signature of its value.
+    pub(crate) signatures: Vec<Signatures>,
 }
 
-/// The signatures of a call, or of each call of a transaction. Earlier releases send none.
-///
-/// A write of a register has the signature of its value.
-pub(crate) fn signatures(trailer: &[u8]) -> Vec<Signatures> {
-    let parsed = postcard::from_bytes::<(Callers, Vec<Option<&str>>, Option<SlotCall>, _)>(trailer);
-    parsed.map(|(.., signatures)| signatures).unwrap_or_default()
+impl Trailer {
+    pub(crate) fn parse(bytes: &[u8]) -> Self {
+        let (callers, rest) = postcard::take_from_bytes(bytes).unwrap_or_default();
+        let (_declared_tags, rest) = postcard::take_from_bytes::<Vec<Option<&str>>>(rest).unwrap_or_default();
+        let (in_slot, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        Self { callers, in_slot, signatures: postcard::from_bytes(rest).unwrap_or_default() }
+    }
 }
 
 pub(crate) fn reply(result: Result<Bytes, Error>) -> Reply {

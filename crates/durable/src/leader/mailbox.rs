@@ -17,7 +17,7 @@ use super::{LEADER_CHANGED, Leader};
 use crate::error::Error;
 use crate::format::rows::turns::SlotCall;
 use crate::format::signed;
-use crate::format::wire::{self, Call, Delete, Discard, Identity, Ran, Reply, slot_call};
+use crate::format::wire::{self, Call, Delete, Discard, Identity, Ran, Reply};
 use crate::status::{Problem, REPORTED_MAX};
 use crate::turns::key;
 use crate::turns::running::Activity;
@@ -299,11 +299,12 @@ impl Mailboxes {
 impl Job {
     /// The trailer of a call has its callers. Release 0.1.2 sends none.
     pub(super) fn new(call: Call, trailer: &[u8], responder: Responder) -> Self {
+        let wire::Trailer { callers, in_slot, mut signatures } = wire::Trailer::parse(trailer);
         Self {
-            in_slot: if matches!(call.identity, Identity::Named(_)) { slot_call(trailer) } else { None },
             call,
-            signatures: wire::signatures(trailer).pop().unwrap_or_default(),
-            callers: postcard::from_bytes(trailer).unwrap_or_default(),
+            in_slot,
+            signatures: signatures.pop().unwrap_or_default(),
+            callers,
             responder,
             trace: Trace::current(),
         }

@@ -69,7 +69,7 @@ pub(crate) fn begin(
     trailer: &[u8],
     responder: Responder,
 ) {
-    let mut signatures = wire::signatures(trailer);
+    let mut signatures = wire::Trailer::parse(trailer).signatures;
     signatures.resize_with(parts.len(), Signatures::default);
     let checked = lock_order(&parts).and_then(|order| {
         let last = &parts[*order.last().expect("it has a call")].key;

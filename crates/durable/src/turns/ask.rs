@@ -5,6 +5,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use genserver::signature::SignReply;
 use genserver::trace;
 use shards::Broken;
 
@@ -38,8 +39,15 @@ impl Active {
             trailer.map(|(_, trailer)| trailer).unwrap_or_default();
         let server = &mut self.loaded.as_mut().expect("the caller has loaded it").server;
         let staged = self.leader.node.check_type(&self.key, ask.declared.as_deref()).and_then(|()| {
-            let stage =
-                || server.stage_call(&genserver::Callers::default(), &ask.message, &signatures, TURN_TIMEOUT);
+            let stage = || {
+                server.stage_call(
+                    &genserver::Callers::default(),
+                    &ask.message,
+                    &signatures,
+                    SignReply::Always,
+                    TURN_TIMEOUT,
+                )
+            };
             Ok(trace::decode(&ask.trace).within(stage)?)
         });
         let reply = match staged {

@@ -7,7 +7,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use genserver::SteppedReply;
-use genserver::signature::Signature;
+use genserver::signature::{SignReply, Signature};
 use netkernel::Responder;
 use shards::{Broken, Rule};
 
@@ -46,9 +46,9 @@ impl Active {
             _ if call.is_cast => {
                 Ok(server.stage_signed_cast(&call.message, &signatures.message).map(|()| None)?)
             }
-            (_, left) => {
-                Ok(Some(trace.within(|| server.stage_call(&callers, &call.message, &signatures, left))?))
-            }
+            (_, left) => Ok(Some(trace.within(|| {
+                server.stage_call(&callers, &call.message, &signatures, SignReply::Always, left)
+            })?)),
         });
         let reply = match staged {
             Ok(reply) => reply,

@@ -195,3 +195,123 @@ fn a_marked_text_is_rejected_only_by_a_string_that_precedes_its_variant() {
         (Uuid::max(), vec![Some(Decimal::TEN)], vec![Uuid::nil()], Ordered::Name(Uuid::max().to_string()));
     assert_eq!(cbor::encode_unread(&plain, Form::Readable), cbor::encode_as(&plain, Form::Readable));
 }
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Either<A, B> {
+    First(A),
+    Second(B),
+}
+
+/// One build of a server with an owner of this type.
+macro_rules! build {
+    ($module:ident, $owner:ty) => {
+        mod $module {
+            use super::*;
+
+            #[derive(Default, Serialize, Deserialize, Wire)]
+            pub(super) struct Shop {
+                owner: Option<$owner>,
+                rows: Map<u8, $owner>,
+            }
+
+            #[durable::macros::server]
+            impl Shop {
+                pub(super) async fn set(&mut self, owner: $owner, in_state: bool) {
+                    self.owner = in_state.then(|| owner.clone());
+                    self.rows.insert(0, owner).await;
+                }
+
+                pub(super) async fn get(&self, in_state: bool) -> Option<$owner> {
+                    if in_state { self.owner.clone() } else { self.rows.get(&0).await }
+                }
+            }
+
+            pub(super) fn shop(store: &Store, in_state: bool) -> DurableAddr<Shop> {
+                store.kind("shops").key(in_state.to_string())
+            }
+
+            pub(super) fn program() -> Build {
+                Arc::new(|app| Ok(app.spawn("shops", Kind::<Shop>::default()).map(drop)?))
+            }
+        }
+    };
+}
+
+build!(id_first, Either<Uuid, String>);
+build!(name_first, Either<String, Uuid>);
+
+#[test]
+fn a_build_with_reordered_variants_does_not_read_a_stored_id_as_a_name() {
+    use id_first::ShopMethods as _;
+    use name_first::ShopMethods as _;
+    const ID: Either<Uuid, String> = Either::First(Uuid::max());
+    on_build(1, id_first::program(), async |site| {
+        for in_state in [true, false] {
+            site.with(async move |store| id_first::shop(&store, in_state).set(ID, in_state).await).await?;
+            site.switch_to(name_first::program()).await;
+            let read =
+                site.with(async move |store| name_first::shop(&store, in_state).get(in_state).await).await;
+            let expected = if in_state { "UnreadableState" } else { "narrower variant" };
+            assert!(format!("{read:?}").contains(expected), "{read:?}");
+            site.switch_to(id_first::program()).await;
+            for place in [in_state, false] {
+                let read =
+                    site.with(async move |store| id_first::shop(&store, in_state).get(place).await).await;
+                assert_eq!(read?, Some(ID));
+            }
+        }
+        Ok(())
+    });
+}
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Till {
+    prices: Vec<Either<u8, u8>>,
+}
+
+#[durable::macros::server]
+impl Till {
+    async fn echo(&self, prices: Vec<Either<u8, u8>>) -> Vec<Either<u8, u8>> {
+        prices
+    }
+
+    async fn quote(&self) -> Option<Either<u8, u8>> {
+        Some(Either::Second(1))
+    }
+
+    async fn keep(&mut self) {
+        self.prices.push(Either::Second(1));
+    }
+}
+
+#[test]
+fn the_later_of_two_variants_of_one_type_is_no_argument_reply_or_state() {
+    let program: Build = Arc::new(|app| Ok(app.spawn("tills", Kind::<Till>::default()).map(drop)?));
+    on_build(1, program, async |site| {
+        site.with(async |store| {
+            let till = store.kind::<Till>("tills").key("a");
+            assert_eq!(till.echo(vec![Either::First(1)]).await.unwrap(), [Either::First(1)]);
+            let argument = till.echo(vec![Either::Second(1)]).await.unwrap_err();
+            for error in [argument, till.quote().await.unwrap_err(), till.keep().await.unwrap_err()] {
+                assert!(error.to_string().contains("another variant"), "{error}");
+            }
+        })
+        .await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_decimal_does_not_round_a_small_float() {
+    fn read<T: Serialize + serde::de::DeserializeOwned>(float: f64) -> Option<T> {
+        let (value, ignored) = cbor::decode(&cbor::encode(&float).unwrap()).ok()?;
+        ignored.check_numbers(&value).ok().map(|()| value)
+    }
+    for (float, decimal) in
+        [(0.0, Some(Decimal::ZERO)), (1e-28, Some(Decimal::new(1, 28))), (1.5e-28, None), (1e-40, None)]
+    {
+        assert_eq!(read(float), decimal);
+        assert_eq!(read(float), decimal.map(Either::<bool, _>::Second));
+    }
+}

@@ -19,14 +19,22 @@ pub(crate) type Rewrite<'a> = dyn Fn(&[u8], Form) -> Result<(Bytes, Ignored), St
 /// The reason why it cannot be stored.
 pub fn write<T: Serialize + DeserializeOwned>(value: &T, newest: Form) -> Result<Bytes, String> {
     let bytes = encode_as(value, newest)?;
-    if let Ok((read, ignored)) = decode_noting::<T>(&bytes)
-        && is_certain(&bytes, newest, &ignored)
-        && (!ignored.may_differ || cbor::check_variants(value, &read).is_ok())
+    let read_back = decode_noting::<T>(&bytes);
+    let is_right = read_back.as_ref().is_ok_and(|(read, ignored)| {
+        is_certain(&bytes, newest, ignored)
+            && (!ignored.may_differ || cbor::check_variants(value, read).is_ok())
+    });
+    let both = || Encoded {
+        readable: unchanged_as(value, Form::Readable),
+        compact: unchanged_as(value, Form::Compact),
+    };
+    let bytes = if is_right { bytes } else { both().choose(newest, &rewrite::<T>)? };
+    if read_back.is_ok_and(|(_, ignored)| ignored.has_untagged)
+        && let Some(marked) = cbor::with_marks(value, &bytes)
     {
-        return Ok(bytes);
+        return Ok(marked.into());
     }
-    Encoded { readable: unchanged_as(value, Form::Readable), compact: unchanged_as(value, Form::Compact) }
-        .choose(newest, &rewrite::<T>)
+    Ok(bytes)
 }
 
 /// Like [`write()`], with the fields of `old` that `T` does not know.
