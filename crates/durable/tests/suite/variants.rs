@@ -252,8 +252,7 @@ fn a_build_with_reordered_variants_does_not_read_a_stored_id_as_a_name() {
             site.switch_to(name_first::program()).await;
             let read =
                 site.with(async move |store| name_first::shop(&store, in_state).get(in_state).await).await;
-            let expected = if in_state { "UnreadableState" } else { "narrower variant" };
-            assert!(format!("{read:?}").contains(expected), "{read:?}");
+            assert!(matches!(read, Err(durable::Error::UnreadableState { .. })), "{read:?}");
             site.switch_to(id_first::program()).await;
             for place in [in_state, false] {
                 let read =
