@@ -23,6 +23,7 @@ page!(collections, "/pages/collections.md");
 page!(comparison, "/pages/comparison.md");
 page!(durable, "/pages/durable.md");
 page!(durable_store, "/pages/durable-store.md");
+page!(encodings, "/pages/encodings.md");
 page!(faq, "/pages/faq.md");
 page!(from_the_original, "/pages/from-the-original.md");
 page!(genserver, "/pages/genserver.md");
