@@ -72,7 +72,7 @@ pub(super) fn note_unexpected(item: Unexpected<'_>, expected: &dyn Expected, is_
         }
         Unexpected::Map => refusals.explain(Refusal::NoMap(expected.to_string())),
         Unexpected::Bool(_) if expected.to_string() == "field identifier" => {
-            refusals.explain(Refusal::NoName)
+            refusals.explain(Refusal::NoName);
         }
         _ => {}
     });
