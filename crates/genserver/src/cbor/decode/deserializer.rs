@@ -233,7 +233,8 @@ impl<'de> Decoder<'de> {
             _ if self.rest.starts_with(SOME) => self.deserialize_option(visitor),
             (_, Some(NULL)) => self.deserialize_unit(visitor),
             (_, Some(F32 | F64)) if type_name::<V>().starts_with("rust_decimal") => {
-                visitor.visit_f64(self.number()?.for_decimal().ok_or_else(|| mismatch("a `Decimal`"))?)
+                let rounded = || mismatch("a `Decimal`, and would be rounded");
+                visitor.visit_f64(self.number()?.for_decimal().ok_or_else(rounded)?)
             }
             (_, Some(F32)) => self.deserialize_f32(visitor),
             (_, Some(F64)) => self.deserialize_f64(visitor),
