@@ -78,7 +78,7 @@ impl<'a> Walk<'a> {
             match (written.kind, read.kind) {
                 _ if are_reordered(written, read) => return None,
                 (Kind::Unknown, _) | (Kind::Any | Kind::Untagged, Kind::Any | Kind::Untagged) => {
-                    agreement.is_writer_unknown = true
+                    agreement.is_writer_unknown = true;
                 }
                 (_, Kind::Unknown) => agreement.is_reader_unknown = true,
                 (Kind::Bytes, Kind::List) if self.read[read.parts[0].of].kind == Kind::U8 => {}
