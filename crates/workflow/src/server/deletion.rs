@@ -23,7 +23,8 @@ impl Server {
         while sent < CHILDREN_AT_ONCE {
             let Some(children) = self.take_children(cx).await else { return Outcome::Stop };
             for child in children.iter().filter_map(|child| run_at(child, cx)).collect::<Vec<_>>() {
-                cx.send(&child, Control::Delete);
+                // Each message replaces a stored row, so a full outbox or inbox need not refuse the deletion.
+                cx.send_unlimited(&child, Control::Delete);
                 sent += 1;
             }
         }

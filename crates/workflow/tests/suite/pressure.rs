@@ -199,3 +199,28 @@ fn a_full_outbox_delays_messages_and_loses_no_function() {
         Ok(())
     });
 }
+
+#[test]
+fn a_full_outbox_does_not_refuse_a_deletion() {
+    async fn family(wf: Workflow, Outside { flows, .. }: Outside, role: u64) -> Outcome {
+        if role == 0 { wf.child("child", &flows, &1).await } else { Ok(String::new()) }
+    }
+    on_strict(family, defaults, async |site, _| {
+        let keys = ["a", "b", "c", "d", "e", "f"];
+        for key in keys {
+            site.begin(key, 0).await;
+            site.result(key).await?;
+        }
+        site.world.set_limit("bytes of the outbox", 0);
+        site.world.set_limit("bytes of the outbox for each shard", 0);
+        site.with(async move |store| {
+            for key in keys {
+                run(&store, key).delete().await?;
+            }
+            pass(5).await;
+            assert_eq!(listed(&store, Status::Completed).await, [""; 0]);
+            Ok(())
+        })
+        .await
+    });
+}
