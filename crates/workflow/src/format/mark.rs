@@ -76,6 +76,10 @@ pub(crate) struct Mark {
     /// For a pending step in the body or an undo action of a saga, in a journal that announces those.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_saga_step: bool,
+    /// The place of the latest failure of another build's inserted operation that the function had taken. `after_failures` does not
+    /// count those. It needs version 4 of the store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) inserted_failure: Option<usize>,
 }
 
 /// The run that gets a message, as `kind/key`.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use netkernel::host;
 
-use super::cursor::Course;
+use super::cursor::{Course, Fork};
 use super::difference::Difference;
 use super::rules::Rule;
 use super::{End, Replay};
@@ -45,7 +45,9 @@ impl Replay {
         let missed = (end.is_some() || !self.guard.has_caught_up).then(|| self.missed_operation()).flatten();
         missed
             .or_else(|| self.lost_patch())
-            .or_else(|| self.early_failure())
+            .or_else(|| self.early_failure(self.cursor.fork.as_ref()?))
+            .or_else(|| self.early_failure(self.cursor.inserted_fork.as_ref()?))
+            .or_else(|| self.bypassed_failure())
             .or_else(|| self.failed_substitute())
             .or_else(|| self.lost_failure(end))
             .or_else(|| self.early_end(end?))
@@ -95,9 +97,8 @@ impl Replay {
         })
     }
 
-    fn early_failure(&self) -> Option<Difference> {
-        let fork = self.cursor.fork.as_ref().filter(|_| self.rules.keep(Rule::NoInsertedFailure))?;
-        if fork.place < self.history.accepted() {
+    fn early_failure(&self, fork: &Fork) -> Option<Difference> {
+        if fork.place < self.history.accepted() || !self.rules.keep(Rule::NoInsertedFailure) {
             return None;
         }
         let entry = &self.history.entries()[fork.place];
@@ -129,7 +130,7 @@ impl Replay {
             Course::Unknown => {
                 let skips_all = || effects().next().filter(|_| effects().all(|effect| !effect.is_reached));
                 // Pending operations have no order, so one of a parallel branch must not hide it.
-                let in_flight = || effects().find(|effect| effect.mark.is_saga_step && !effect.is_reached);
+                let in_flight = || effects().find(|effect| effect.place.is_none() && !effect.is_reached);
                 left_behind(others(self.cursor.signal))
                     .find(Stored::is_effect)
                     .or_else(skips_all)
@@ -139,6 +140,32 @@ impl Replay {
         host::reached("a failure has kept a workflow from the effects of another build");
         let failed = (!fork.is_of_saga).then(|| entry.name.clone());
         Some(Difference::EarlyFailure { failed, skipped: skipped.name.to_owned() })
+    }
+
+    /// Another build has passed a recorded failure without taking it, and has begun an effect that this one does not reach. The two
+    /// paths may meet again, so nothing that the function has reached since the failure excuses that.
+    fn bypassed_failure(&self) -> Option<Difference> {
+        if self.cursor.fork.is_none() || !self.rules.keep(Rule::NoInsertedFailure) {
+            return None;
+        }
+        let entries = self.history.entries();
+        let others = self.of_others(&self.setup.build, 0, self.setup.reconciled.unwrap_or(0));
+        others.filter(|stored| stored.is_effect() && !stored.is_reached).find_map(|effect| {
+            let Mark { build, after_failures, frontier, taken, .. } = effect.mark;
+            let untaken = self.history.failures(*after_failures..self.cursor.taken_failures);
+            // A mark need not count the failures of its own build, and a cancellation comes to every build.
+            let place = untaken.iter().copied().find(|place| {
+                let failed = &entries[*place];
+                build.is_some() && failed.mark.build != *build && !failed.is_cancellation()
+            })?;
+            // Until such a build takes a later signal or sleep, all that it does counts as inserted.
+            let has_passed =
+                frontier.or(*taken) > Some(place) || (effect.is_inserted && effect.place > Some(place));
+            (has_passed && !self.builds_that_took(place).contains(build)).then(|| Difference::EarlyFailure {
+                failed: Some(entries[place].name.clone()),
+                skipped: effect.name.to_owned(),
+            })
+        })
     }
 
     /// An effect has failed where another build had begun a different one. The results of a parallel branch may have moved the
@@ -205,8 +232,11 @@ impl Replay {
 
     /// The builds that have gone on from the failure at this place. It cannot be what keeps this build from their operations.
     fn builds_that_took(&self, place: usize) -> BTreeSet<&Option<String>> {
-        let Some(rank) = self.history.rank_of_failure(place) else { return BTreeSet::new() };
-        let later = self.stored_after(place).filter(|stored| stored.mark.after_failures > rank);
+        let rank = self.history.rank_of_failure(place);
+        let later = self.stored_after(place).filter(|stored| match rank {
+            Some(rank) => stored.mark.after_failures > rank,
+            None => stored.mark.inserted_failure == Some(place),
+        });
         later.map(|stored| &stored.mark.build).collect()
     }
 

@@ -15,12 +15,16 @@ pub(super) struct Cursor {
     pub(super) wait: usize,
     /// The latest failure since the last check.
     pub(super) fork: Option<Fork>,
-    /// The effects that have failed since then, and from which no execution has gone on. Each has its own place, and that of the
-    /// latest result before it began.
+    /// The latest one before it whose operation is inserted. A later failure does not lead back to what that has skipped.
+    pub(super) inserted_fork: Option<Fork>,
+    /// The effects that have failed since the last check, and from which no execution has gone on. Each has its own place, and
+    /// that of the latest result before it began.
     pub(super) failed_effects: Vec<(usize, usize)>,
     /// How many of the journal's failures the function has taken without a gap, and whether one of them is another build's.
-    taken_failures: usize,
+    pub(super) taken_failures: usize,
     has_foreign_failure: bool,
+    /// The place of the latest failure of another build's inserted operation.
+    pub(super) inserted_failure: Option<usize>,
 }
 
 /// An operation or a saga has failed, so the function may take another path than the journal.
@@ -81,6 +85,9 @@ impl Cursor {
     /// The entry is a failure, or else a saga has failed after it.
     pub(super) fn fork_at(&mut self, entry: &Entry, place: usize) {
         if self.fork.as_ref().is_none_or(|fork| fork.place < place) {
+            if self.fork.as_ref().is_some_and(|fork| fork.course == Course::Inserted) {
+                self.inserted_fork = self.fork.take();
+            }
             let course = if entry.is_inserted { Course::Inserted } else { Course::Unknown };
             self.fork =
                 Some(Fork { place, frontier: self.frontier, is_of_saga: entry.result.is_ok(), course });

@@ -212,6 +212,7 @@ impl Replay {
             self.guard.diverged = None;
         }
         self.cursor.fork = None;
+        self.cursor.inserted_fork = None;
         self.cursor.failed_effects.clear();
     }
 

@@ -365,6 +365,11 @@ impl History {
         self.failures.binary_search(&place).ok()
     }
 
+    /// The places of the failures of these ranks.
+    pub(super) fn failures(&self, ranks: Range<usize>) -> &[usize] {
+        self.failures.get(ranks).unwrap_or_default()
+    }
+
     pub(super) fn has_reached_failures(&self) -> bool {
         self.failures
             .iter()

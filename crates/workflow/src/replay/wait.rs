@@ -155,6 +155,7 @@ impl Replay {
                 target,
                 path,
                 after_failures,
+                inserted_failure: self.cursor.inserted_failure.filter(|_| self.setup.features.resume_facts),
                 undoes,
                 is_saga_step: sort == Sort::Step
                     && !sagas.is_empty()
@@ -266,8 +267,11 @@ impl Replay {
             return Poll::Pending;
         }
         self.cursor.advance(entry, place, begun_after);
+        let is_foreign = entry.build() != Some(&self.setup.build);
         if let Some(rank) = self.history.rank_of_failure(place) {
-            self.cursor.count_failure(rank, entry.build() != Some(&self.setup.build));
+            self.cursor.count_failure(rank, is_foreign);
+        } else if is_foreign && entry.is_inserted && entry.result.is_err() {
+            self.cursor.inserted_failure = self.cursor.inserted_failure.max(Some(place));
         }
         if entry.is_cancellation() {
             self.cancellation = self.cancellation.max(place);

@@ -134,3 +134,113 @@ fn an_operation_that_a_rollback_only_finishes_does_not_count_as_added() {
         Ok(())
     });
 }
+
+/// It stays pending, however often the run is retried.
+async fn keep_failing(wf: &Workflow, name: &str) -> Outcome {
+    wf.step(name, async |_| Err("down".into())).await
+}
+
+#[test]
+fn a_bypassed_failure_pauses_the_run_even_if_both_paths_meet_again() {
+    const REPORT_IS_PENDING: u64 = 0;
+    const REPORT_FAILS: u64 = 1;
+    const CHARGE_FOLLOWS_SIGNAL: u64 = 2;
+    async fn order(wf: Workflow, ran: Ran, case: u64, is_new: bool) -> Outcome {
+        let is_approved = !is_new || bounce(&wf, "check").await.is_ok();
+        if is_approved && case != CHARGE_FOLLOWS_SIGNAL {
+            ran.step(&wf, "charge").await?;
+        }
+        wf.signal::<()>("go").await?;
+        if is_approved && case == CHARGE_FOLLOWS_SIGNAL {
+            ran.step(&wf, "charge").await?;
+        }
+        match case {
+            REPORT_IS_PENDING => keep_failing(&wf, "report").await.ok(),
+            REPORT_FAILS => bounce(&wf, "report").await.ok(),
+            _ => ran.step(&wf, "report").await.ok(),
+        };
+        keep_failing(&wf, "archive").await
+    }
+    let new = |wf, Outside { ran, .. }, case| order(wf, ran, case, true);
+    for case in [REPORT_IS_PENDING, REPORT_FAILS, CHARGE_FOLLOWS_SIGNAL] {
+        on_strict(new, defaults, move |site, ran| async move {
+            site.begin("a", case).await;
+            deploy(&site, &ran, |wf, Outside { ran, .. }, case| order(wf, ran, case, false)).await;
+            site.signal("a", "go").await;
+            deploy(&site, &ran, new).await;
+            assert_paused(&site.after(1, "a").await, "`check` has failed before the recorded `charge`");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_later_failure_does_not_hide_that_of_an_added_step() {
+    async fn order(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
+        if !is_new || bounce(&wf, "check").await.is_ok() {
+            ran.step(&wf, "charge").await?;
+        }
+        wf.signal::<()>("go").await?;
+        bounce(&wf, "report").await.ok();
+        keep_failing(&wf, "archive").await
+    }
+    let new = |wf, Outside { ran, .. }, _| order(wf, ran, true);
+    let old = |wf, Outside { ran, .. }, _| order(wf, ran, false);
+    on_strict(old, defaults, move |site, ran| async move {
+        site.begin("a", 0).await;
+        deploy(&site, &ran, new).await;
+        deploy(&site, &ran, old).await;
+        site.signal("a", "go").await;
+        deploy(&site, &ran, new).await;
+        assert_paused(&site.after(1, "a").await, "`check` has failed before the recorded `charge`");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_failure_of_an_added_step_does_not_hold_the_run_for_a_build_that_has_tolerated_it() {
+    async fn order(wf: Workflow, ran: Ran, version: u32) -> Outcome {
+        if version >= 2 {
+            bounce(&wf, "mail").await.ok();
+        }
+        ran.step(&wf, "reserve").await?;
+        if version >= 4 {
+            ran.step(&wf, "audit").await?;
+        }
+        if version >= 3 {
+            ran.step(&wf, "charge").await?;
+        }
+        wf.signal("go").await.map(|()| String::new())
+    }
+    let version = |number| move |wf, Outside { ran, .. }, _| order(wf, ran, number);
+    on_strict(version(1), defaults, move |site, ran| async move {
+        site.begin("a", 0).await;
+        for number in 2..=4 {
+            deploy(&site, &ran, version(number)).await;
+        }
+        site.signal("a", "go").await;
+        assert_eq!(site.after(1, "a").await.status, Status::Completed);
+        assert_eq!(ran.all(), ["reserve", "charge", "audit"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_parallel_step_does_not_hide_an_unfinished_one_from_a_failure() {
+    async fn order(wf: Workflow, is_new: bool) -> Outcome {
+        let payment = async {
+            if is_new {
+                bounce(&wf, "check").await?;
+            }
+            keep_failing(&wf, "charge").await
+        };
+        tokio::join!(payment, keep_failing(&wf, "stream")).0
+    }
+    let old = |wf, _, _| order(wf, false);
+    on_strict(old, defaults, async |site, ran| {
+        site.begin("a", 0).await;
+        deploy(&site, &ran, |wf, _, _| order(wf, true)).await;
+        assert_paused(&site.after(1, "a").await, "`check` has failed before the recorded `charge`");
+        Ok(())
+    });
+}
