@@ -217,8 +217,12 @@ fn ending(result: Result<Report, Error>) -> Seen {
 }
 
 /// The rollback removes one step, adds one, and swaps two. It adds all others to a run that the removed step has failed. A run pauses
-/// if an added operation fails in front of a recorded one, or any operation in front of a removed one.
+/// if an added operation fails in front of a recorded one, or any operation in front of a removed one. It also pauses if it
+/// restarts without `last`, which the new build has begun in response to the failure of its added step.
 async fn follows_from_the_rollback(reason: &str, run: &Run<Order, Report>) -> Result<bool, Error> {
+    if reason.starts_with("this build has not reached `last`, which followed a failure") {
+        return has_added_step_failed(run).await;
+    }
     let Some((failed, skipped)) = reason.split_once(" has failed before the recorded ") else {
         return Ok(false);
     };
@@ -226,6 +230,10 @@ async fn follows_from_the_rollback(reason: &str, run: &Run<Order, Report>) -> Re
     if is(skipped, ADDED) || is(failed, REMOVED) || (is(failed, "first") && is(skipped, "second")) {
         return Ok(true);
     }
+    has_added_step_failed(run).await
+}
+
+async fn has_added_step_failed(run: &Run<Order, Report>) -> Result<bool, Error> {
     let journal = run.journal().take(usize::MAX).await?;
     Ok(journal.iter().any(|(_, entry)| entry.name == ADDED && entry.result.is_err()))
 }
