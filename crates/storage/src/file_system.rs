@@ -13,6 +13,10 @@ pub struct Space {
     pub available_bytes: u64,
     /// The capacity of the volume.
     pub total_bytes: u64,
+    /// The files that a process without privileges can still create.
+    pub available_inodes: u64,
+    /// The files that the volume can hold, or 0 if it reports no limit.
+    pub total_inodes: u64,
 }
 
 /// The owner and mode of a file. Platforms without Unix permissions report user 0 and mode 0600.
@@ -44,12 +48,22 @@ pub(crate) trait FileSystem {
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// The names of the entries of a directory, in any order.
-    fn list(&self, path: &Path) -> io::Result<Vec<OsString>>;
+    fn list(&self, path: &Path) -> io::Result<Names>;
+
+    /// Opens a directory to the users who share `model`, if this disk has users.
+    fn share_dir(&self, _path: &Path, _model: &Path) {}
+
+    /// Whether all users keep their own files in this directory, as in `/tmp`.
+    fn is_sticky(&self, _path: &Path) -> bool {
+        false
+    }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
     fn space(&self, path: &Path) -> io::Result<Space>;
 }
+
+pub(crate) type Names = Box<dyn Iterator<Item = io::Result<OsString>>>;
 
 /// An open file. A write is durable only after [`sync`](Self::sync).
 #[cfg_attr(not(feature = "redb"), expect(dead_code, reason = "only databases need random access"))]
@@ -82,6 +96,9 @@ pub(crate) trait File: Send + Sync + Debug {
     fn unlock(&self);
 
     fn permissions(&self) -> io::Result<Permissions>;
+
+    /// Lets the users who share the directory `model` read it, if this disk has users.
+    fn share(&self, _model: &Path) {}
 
     /// Sets mode 0600.
     fn make_private(&self) -> io::Result<()>;

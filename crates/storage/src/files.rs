@@ -1,5 +1,6 @@
 //! Crash-safe operations on whole files and directories.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -87,7 +88,7 @@ pub fn create_dir_all(path: &Path) -> Result<(), FileError> {
 /// [`FileError`]. Its source has the kind `AlreadyExists` if the file exists; that file is unchanged. After any other
 /// error the new file is removed, if the disk still allows it.
 pub fn write_new(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    write_and_sync(path, bytes)?;
+    write_and_sync(path, bytes, None)?;
     sync_parent(path).inspect_err(|_| discard(path))
 }
 
@@ -105,7 +106,7 @@ pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let temporary = PathBuf::from(temporary);
     // A leftover is removed and not reused: it may have other permissions, or be a link to another file.
     discard(&temporary);
-    write_and_sync(&temporary, bytes)?;
+    write_and_sync(&temporary, bytes, None)?;
     rename(&temporary, path).inspect_err(|_| discard(&temporary))
 }
 
@@ -130,16 +131,45 @@ pub fn remove(path: &Path) -> Result<(), FileError> {
     sync_parent(path)
 }
 
+/// Removes those of the files that exist, durably, with one sync of each directory.
+///
+/// # Errors
+///
+/// [`FileError`]. Any of the files may remain.
+pub fn remove_files(paths: &[PathBuf]) -> Result<(), FileError> {
+    let mut changed = BTreeMap::new();
+    for path in paths {
+        match current().remove(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            removed => removed.map_err(failed("remove", path))?,
+        }
+        changed.insert(path.parent(), path);
+    }
+    changed.into_values().try_for_each(|path| sync_parent(path))
+}
+
 /// The sorted names of a directory's entries. Names that are not UTF-8 are left out.
 ///
 /// # Errors
 ///
 /// [`FileError`]. Its source has the kind `NotFound` if the directory does not exist.
 pub fn list(path: &Path) -> Result<Vec<String>, FileError> {
-    let names = current().list(path).map_err(failed("list", path))?;
-    let mut names: Vec<String> = names.into_iter().filter_map(|name| name.into_string().ok()).collect();
+    let mut names = entries(path)?.collect::<Result<Vec<_>, _>>()?;
     names.sort();
     Ok(names)
+}
+
+/// Like [`list`], in any order and in constant memory.
+///
+/// # Errors
+///
+/// [`FileError`]. Its source has the kind `NotFound` if the directory does not exist.
+pub fn entries(path: &Path) -> Result<impl Iterator<Item = Result<String, FileError>>, FileError> {
+    let names = current().list(path).map_err(failed("list", path))?;
+    Ok(names.filter_map(move |name| match name {
+        Ok(name) => name.into_string().ok().map(Ok),
+        Err(error) => Some(Err(failed("list", path)(error))),
+    }))
 }
 
 /// An exclusive lock on a file. It is released when this value is dropped or the process ends.
@@ -220,8 +250,11 @@ pub(crate) fn discard(path: &Path) {
     drop(current().remove(path));
 }
 
-fn write_and_sync(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
+pub(crate) fn write_and_sync(path: &Path, bytes: &[u8], shared_like: Option<&Path>) -> Result<(), FileError> {
     let file = current().open(path, Open::CreateNew).map_err(failed("create", path))?;
+    if let Some(model) = shared_like {
+        file.share(model);
+    }
     file.write_all_at(0, bytes)
         .map_err(failed("write", path))
         .and_then(|()| file.sync().map_err(failed("synchronise", path)))

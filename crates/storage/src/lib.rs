@@ -13,7 +13,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Every function blocks. On Unix, new files have mode 0600. Plain files get no checksum.
+//! Every function blocks. On Unix, new files have mode 0600, unless they are [shared](write_shared). Plain files get no checksum.
 //!
 //! # Features
 //!
@@ -38,6 +38,7 @@ mod notes;
 mod pages;
 #[cfg(feature = "redb")]
 mod scrub;
+mod shared;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod system;
@@ -49,13 +50,14 @@ pub use database::{DatabaseError, DatabaseFile};
 pub use error::FileError;
 pub use file_system::{Permissions, Space};
 pub use files::{
-    FileLock, allocate, create_dir_all, exists, free_space, list, read, read_regular, remove, rename,
-    replace, try_lock, write_new,
+    FileLock, allocate, create_dir_all, entries, exists, free_space, list, read, read_regular, remove,
+    remove_files, rename, replace, try_lock, write_new,
 };
 #[cfg(feature = "redb")]
 pub use pages::ChangedPage;
 #[cfg(feature = "redb")]
 pub use scrub::Scrubber;
+pub use shared::{create_shared_dir_all, share_dir, write_shared};
 pub use system::observe_syncs;
 #[cfg(feature = "redb")]
 pub use write_ahead::{Checksums, WriteAheadLog};

@@ -313,7 +313,12 @@ impl State {
 
     pub(super) fn space(&self) -> Space {
         let total_bytes = self.capacity_bytes.unwrap_or(CAPACITY_BYTES_DEFAULT);
-        Space { available_bytes: total_bytes.saturating_sub(self.volume.used_bytes()), total_bytes }
+        Space {
+            available_bytes: total_bytes.saturating_sub(self.volume.used_bytes()),
+            total_bytes,
+            available_inodes: 0,
+            total_inodes: 0,
+        }
     }
 
     fn lose_power(&mut self) -> PowerLoss {

@@ -11,7 +11,7 @@ use super::disk::State;
 use super::volume::{HandleId, MountId};
 use super::{Disk, Event};
 use crate::error::MEDIUM_ERROR;
-use crate::file_system::{File, FileSystem, Kind, Open, Permissions, Space};
+use crate::file_system::{File, FileSystem, Kind, Names, Open, Permissions, Space};
 
 /// The connection of one simulated process to a [`Disk`]. Clones refer to the same process.
 #[derive(Debug, Clone)]
@@ -100,8 +100,8 @@ impl FileSystem for Mount {
         self.step(Event::Remove(path))?.volume.remove(path)
     }
 
-    fn list(&self, path: &Path) -> io::Result<Vec<std::ffi::OsString>> {
-        self.access()?.volume.list(path)
+    fn list(&self, path: &Path) -> io::Result<Names> {
+        Ok(Box::new(self.access()?.volume.list(path)?.into_iter().map(Ok)))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {

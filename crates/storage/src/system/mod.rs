@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use crate::file_system::{File, FileSystem, Kind, Open, Permissions, Space};
+use crate::file_system::{File, FileSystem, Kind, Names, Open, Permissions, Space};
 
 pub(crate) use platform::needs_write_access;
 
@@ -66,8 +66,16 @@ impl FileSystem for System {
         fs::remove_file(path)
     }
 
-    fn list(&self, path: &Path) -> io::Result<Vec<std::ffi::OsString>> {
-        fs::read_dir(path)?.map(|entry| Ok(entry?.file_name())).collect()
+    fn list(&self, path: &Path) -> io::Result<Names> {
+        Ok(Box::new(fs::read_dir(path)?.map(|entry| Ok(entry?.file_name()))))
+    }
+
+    fn share_dir(&self, path: &Path, model: &Path) {
+        platform::share_dir(path, model);
+    }
+
+    fn is_sticky(&self, path: &Path) -> bool {
+        platform::is_sticky(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -137,6 +145,10 @@ impl File for SystemFile {
 
     fn permissions(&self) -> io::Result<Permissions> {
         Ok(platform::permissions(&self.file.metadata()?))
+    }
+
+    fn share(&self, model: &Path) {
+        platform::share(&self.file, model);
     }
 
     fn make_private(&self) -> io::Result<()> {

@@ -16,6 +16,14 @@ pub(super) fn make_private(_file: &File) -> io::Result<()> {
     Ok(())
 }
 
+pub(super) fn share(_file: &File, _model: &Path) {}
+
+pub(super) fn share_dir(_path: &Path, _model: &Path) {}
+
+pub(super) fn is_sticky(_path: &Path) -> bool {
+    false
+}
+
 pub(super) fn permissions(_metadata: &Metadata) -> Permissions {
     Permissions::PRIVATE
 }

@@ -2,9 +2,10 @@
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::file_system::{Permissions, Space};
@@ -17,6 +18,49 @@ pub(super) fn make_private(file: &File) -> io::Result<()> {
     file.set_permissions(fs::Permissions::from_mode(PRIVATE))
 }
 
+/// Each step may be refused, to this user or by a file system without owners. The file then stays more private.
+pub(super) fn share(file: &File, model: &Path) {
+    let (Ok(own), Ok(model)) = (file.metadata(), fs::metadata(model)) else { return };
+    let mut added = shared_bits(model.mode()) & if own.is_dir() { 0o077 } else { 0o044 };
+    let has_group = added != 0 && (own.gid() == model.gid() || fchown(file, None, Some(model.gid())).is_ok());
+    if !has_group && added & 0o007 == 0 {
+        added = 0;
+    }
+    let set_mode = |mode| file.set_permissions(fs::Permissions::from_mode(mode));
+    let mode = own.mode() & 0o7777;
+    // A sandbox may forbid the setgid bit, even one that the directory has inherited.
+    if mode | added != mode && set_mode(mode | added).is_err() {
+        drop(set_mode((mode | added) & !SETGID));
+    }
+    if own.uid() == ROOT && model.uid() != ROOT {
+        drop(fchown(file, Some(model.uid()), None));
+    }
+}
+
+pub(super) fn share_dir(path: &Path, model: &Path) {
+    // Another user may have put a link in its place.
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    if let Ok(directory) = rustix::fs::open(path, flags, Mode::empty()) {
+        share(&directory.into(), model);
+    }
+}
+
+/// The bits of a directory's group and of others that show a decision. The usual 0755 is only a default.
+fn shared_bits(mode: u32) -> u32 {
+    let (group, others) = ((mode >> 3) & 0o7, mode & 0o7);
+    if others == 0o7 {
+        mode & 0o077
+    } else if group != others || mode & SETGID != 0 {
+        mode & 0o070
+    } else {
+        0
+    }
+}
+
+pub(super) fn is_sticky(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| metadata.mode() & STICKY != 0)
+}
+
 pub(super) fn permissions(metadata: &Metadata) -> Permissions {
     Permissions { owner: metadata.uid(), mode: metadata.mode() & 0o7777 }
 }
@@ -27,7 +71,7 @@ pub(super) fn used_bytes(metadata: &Metadata) -> u64 {
 
 #[cfg(target_os = "linux")]
 pub(super) fn bypass_cache(options: &mut OpenOptions) {
-    options.custom_flags(rustix::fs::OFlags::DIRECT.bits().cast_signed());
+    options.custom_flags(OFlags::DIRECT.bits().cast_signed());
 }
 
 /// There is no portable flag for this.
@@ -57,6 +101,8 @@ pub(super) fn space(path: &Path) -> io::Result<Space> {
     Ok(Space {
         available_bytes: volume.f_bavail.saturating_mul(volume.f_frsize),
         total_bytes: volume.f_blocks.saturating_mul(volume.f_frsize),
+        available_inodes: volume.f_favail,
+        total_inodes: volume.f_files,
     })
 }
 
@@ -106,6 +152,9 @@ fn is_any(error: &io::Error, errnos: &[Errno]) -> bool {
 }
 
 const PRIVATE: u32 = 0o600;
+const SETGID: u32 = 0o2000;
+const STICKY: u32 = 0o1000;
+const ROOT: u32 = 0;
 
 /// How a file system reports that it does not sync directories, or not for this user. PostgreSQL ignores the first four.
 const NO_DIRECTORY_SYNC: [Errno; 6] =
