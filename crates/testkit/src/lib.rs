@@ -5,6 +5,7 @@
 //! | item | purpose |
 //! |---|---|
 //! | [`Process`] | a child process: its input, output, log, signals and resource usage |
+//! | [`S3Server`] | a real S3 server on the loopback interface |
 //! | [`Site`] | nodes that keep their ports and data folders across restarts, and the command line that asks them |
 //! | [`Network`] | a network namespace for each host, behind a router that can drop or delay packets |
 //! | [`Port`], [`free_ports`] | ports that no other test uses |
@@ -18,6 +19,7 @@ pub mod corpus;
 mod network;
 mod ports;
 mod process;
+mod s3;
 mod site;
 mod usage;
 mod wait;
@@ -34,6 +36,7 @@ pub use self::ports::{Port, free_ports};
 #[cfg(unix)]
 pub use self::process::signal;
 pub use self::process::{Process, output, this_test};
+pub use self::s3::S3Server;
 pub use self::site::Site;
 pub use self::wait::{PATIENCE, poll_pause, until};
 
