@@ -115,7 +115,7 @@ pub use service::{Parts, Service};
 #[cfg(feature = "sim")]
 pub use shards::MemoryObjects;
 pub use shards::{
-    Archive, ArchiveError, ArchiveStatus, DiskStatus, History, Objects, OpenError, Part, Period, Preferences,
+    Archive, ArchiveError, ArchiveStatus, DiskStatus, History, ObjectPage, Objects, OpenError, Part, Period, Preferences,
     Recovery, ReplicaStatus, Restored, Rule, STORE_VERSION, Settings, ShardStatus, SplitStatus, Topology,
     Transfer, Verified, server_name,
 };

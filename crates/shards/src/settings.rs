@@ -233,6 +233,8 @@ impl Settings {
             format!("a durable store cannot have {shards} shards: expected a power of two from 1 to 256")
         } else if !COPIES.contains(&copies) {
             format!("a durable store cannot have {copies} replicas: expected 1, 3 or 5")
+        } else if let Some(Err(mistake)) = self.archive.as_ref().map(Archive::check) {
+            mistake.to_string()
         } else {
             return Ok(());
         };

@@ -7,22 +7,20 @@
 mod store;
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use netkernel::host::time_of_day;
 use netkernel::{Config, Insecure, Kernel, Net};
 use shards::{Archive, ArchiveError, Settings};
-use testkit::{Process, eventually, free_ports, this_test};
+use testkit::{S3Server, eventually, this_test};
 
 use crate::store::Node;
 
 const TEST: &str = "a_store_is_restored_from_a_bucket_and_wrong_credentials_are_named";
 const ROLE: &str = "S3_TEST_ROLE";
 const LOCATION: &str = "s3://backups/shop/eu";
-const IDENTITIES: &str = r#"{"identities": [{"name": "test", "credentials": [{"accessKey": "test", "secretKey": "right-secret"}],
-    "actions": ["Admin", "Read", "List", "Write"]}]}"#;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_is_restored_from_a_bucket_and_wrong_credentials_are_named() {
@@ -32,22 +30,17 @@ async fn a_store_is_restored_from_a_bucket_and_wrong_credentials_are_named() {
         Ok(_) => return be_refused().await,
         Err(_) => {}
     }
-    let (_server, port) = start_server(folder.path()).await;
+    let weed = std::env::var_os("WEED").expect("`WEED` names the program `weed`");
+    let server = S3Server::start(weed.as_ref(), folder.path()).unwrap();
+    assert!(server.request("GET", "/backups?versioning", "").unwrap().contains("Enabled"));
     for secret in ["right-secret", "wrong-secret"] {
         let [program, arguments @ ..] = this_test(TEST);
         let mut client = Command::new(program);
-        client
-            .args(arguments)
-            .env_clear()
-            .env(ROLE, secret)
-            .env("AWS_ENDPOINT", format!("http://127.0.0.1:{port}"));
-        client.envs([
-            ("AWS_ALLOW_HTTP", "true"),
-            ("AWS_ACCESS_KEY_ID", "test"),
-            ("AWS_SECRET_ACCESS_KEY", secret),
-        ]);
+        server.configure(&mut client);
+        client.args(arguments).env(ROLE, secret).env("AWS_SECRET_ACCESS_KEY", secret);
         assert!(client.status().unwrap().success(), "with the {secret}");
     }
+    assert!(server.request("GET", "/backups?versions", "").unwrap().contains("<DeleteMarker>"));
 }
 
 #[tokio::test]
@@ -91,32 +84,6 @@ async fn a_variable_is_refused_at_once_or_its_requests_reach_the_server() {
     }
 }
 
-/// Returns the port of its S3 gateway.
-async fn start_server(folder: &Path) -> (Process, u16) {
-    std::fs::write(folder.join("identities.json"), IDENTITIES).unwrap();
-    let mut server = Command::new(std::env::var_os("WEED").expect("`WEED` names the program `weed`"));
-    server.current_dir(folder).args(["server", "-ip=127.0.0.1", "-dir=.", "-master.volumeSizeLimitMB=16"]);
-    server.args(["-s3", "-s3.config=identities.json", "-s3.port.iceberg=0", "-master.telemetry=false"]);
-    let (ports, parts) = (free_ports::<8>().unwrap(), ["s3", "master", "volume", "filer"]);
-    for (part, ports) in parts.into_iter().zip(ports.chunks(2)) {
-        server.args([format!("-{part}.port={}", ports[0]), format!("-{part}.port.grpc={}", ports[1])]);
-    }
-    server.args(["-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"]);
-    let server = Process::silent(&mut server).unwrap();
-    eventually("the bucket exists", async || {
-        create_bucket(ports[6]).is_ok_and(|answer| answer.contains(" 201 "))
-    })
-    .await;
-    (server, ports[0])
-}
-
-/// A bucket is a folder of the server's filer.
-fn create_bucket(port: u16) -> std::io::Result<String> {
-    let mut filer = TcpStream::connect(("127.0.0.1", port))?;
-    filer.write_all(b"POST /buckets/backups/ HTTP/1.0\r\nContent-Length: 0\r\n\r\n")?;
-    std::io::read_to_string(filer)
-}
-
 async fn open(folder: &Path, settings: Settings) -> Node {
     let config = Config::builder("ash".parse().unwrap(), Insecure).listen("127.0.0.1:0".parse().unwrap());
     let kernel = Kernel::bind(config.build().unwrap()).await.unwrap();
@@ -125,7 +92,8 @@ async fn open(folder: &Path, settings: Settings) -> Node {
 }
 
 async fn back_up_and_restore(folder: &Path) {
-    let archive: Archive = LOCATION.parse().unwrap();
+    // It merges after the shortest window, and is too young to be pruned.
+    let archive = LOCATION.parse::<Archive>().unwrap().keep(Duration::from_secs(600));
     let node = open(&folder.join("first"), Settings::default().shards(2).archive(archive.clone())).await;
     let has = async |time| {
         let periods = archive.history().await.map(|history| history.periods());
@@ -141,16 +109,34 @@ async fn back_up_and_restore(folder: &Path) {
         has(written).await
     })
     .await;
+    node.put("tea", 2, "matcha").await.unwrap();
+    let mut objects_max = 0;
+    for round in 0.. {
+        assert!(round < 100, "no segments are merged");
+        version += 1;
+        node.put("other", version, "later").await.unwrap();
+        let objects = archive.history().await.unwrap().verify(drop).await.unwrap().objects;
+        if objects < objects_max {
+            break;
+        }
+        objects_max = objects;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
     node.host.abort();
 
     let (history, second) = (archive.history().await.unwrap(), folder.join("second"));
     let verified = history.verify(drop).await.unwrap();
     assert!(verified.damaged.is_empty() && verified.objects >= 6, "{verified:?}");
-    history.restore(None, (&second, &"ash".parse().unwrap()), &Settings::default(), drop).await.unwrap();
+    history
+        .restore(Some(written), (&second, &"ash".parse().unwrap()), &Settings::default(), drop)
+        .await
+        .unwrap();
     assert_eq!(open(&second, Settings::default()).await.get("tea").await.unwrap().value, "sencha");
 
     let beside: Archive = "s3://backups/shop/e".parse().unwrap();
     assert!(matches!(beside.history().await, Err(ArchiveError::Empty { .. })));
+    let missing = "s3://missing/shop".parse::<Archive>().unwrap().history().await.unwrap_err().to_string();
+    assert!(missing.contains("the bucket does not exist"), "{missing}");
 }
 
 async fn be_refused() {

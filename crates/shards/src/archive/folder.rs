@@ -1,6 +1,6 @@
 //! An archive in a folder.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, BinaryHeap};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -10,31 +10,39 @@ use netkernel::{BoxFuture, host};
 use storage::FileError;
 use tokio::sync::Semaphore;
 
+use super::attempt::{self, LISTING_MAX, SILENCE_MAX};
 use super::layout::Identity;
-use super::{EMPTIED, Objects, REQUESTS_AT_ONCE};
+use super::{EMPTIED, ObjectPage, Objects, REQUESTS_AT_ONCE};
 use crate::sync::locked;
 
 pub(super) struct FolderObjects {
     path: PathBuf,
     /// A network volume that hangs keeps the thread of each request, even of one that has timed out.
     threads: Arc<Semaphore>,
-    /// The folders from which this process has removed unfinished uploads.
-    swept: Mutex<BTreeSet<String>>,
+    /// Listings and deletions take long, and no upload may wait for them.
+    upkeep_threads: Arc<Semaphore>,
+    /// The folders into which this process has uploaded.
+    prepared: Mutex<BTreeSet<String>>,
 }
 
 impl FolderObjects {
     pub(super) fn new(path: PathBuf) -> Self {
-        Self { path, threads: Arc::new(Semaphore::new(REQUESTS_AT_ONCE)), swept: Mutex::default() }
+        let threads = || Arc::new(Semaphore::new(REQUESTS_AT_ONCE));
+        Self { path, threads: threads(), upkeep_threads: threads(), prepared: Mutex::default() }
     }
 
     fn run<T: Send + 'static>(
         &self,
+        threads: &Arc<Semaphore>,
         name: &str,
         work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> BoxFuture<'_, io::Result<T>> {
+        // A second attempt would only wait for the same volume.
+        attempt::allow(2 * SILENCE_MAX);
+        let threads = Arc::clone(threads);
         let path = self.path.join(name);
         Box::pin(async move {
-            let thread = Arc::clone(&self.threads).acquire_owned().await.map_err(io::Error::other)?;
+            let thread = threads.acquire_owned().await.map_err(io::Error::other)?;
             let work = move || {
                 let _thread = thread;
                 work(&path)
@@ -49,8 +57,9 @@ impl Objects for FolderObjects {
         let top = self.path.clone();
         let group = name.split_once('/').map(|(group, _)| group);
         let is_in_group = group.is_some();
-        let must_sweep = group.is_some_and(|group| locked(&self.swept).insert(group.to_owned()));
-        self.run(name, move |path| {
+        let is_first = group.is_some_and(|group| locked(&self.prepared).insert(group.to_owned()));
+        let is_background = attempt::is_background();
+        self.run(&self.threads, name, move |path| {
             let folder = path.parent().expect("it is in the archive's folder");
             if !storage::exists(folder) {
                 // An unmounted volume leaves an empty folder, or none.
@@ -58,15 +67,19 @@ impl Objects for FolderObjects {
                 if is_in_group && !unless_missing(storage::list(&top))?.iter().any(is_identity) {
                     return Err(io::Error::other(EMPTIED));
                 }
-                storage::create_dir_all(folder).map_err(with_cause)?;
+                storage::create_shared_dir_all(folder).map_err(with_cause)?;
             }
-            if must_sweep {
+            if is_in_group {
+                // The operator may have opened the archive to other users since.
+                storage::share_dir(folder, &top);
+            }
+            if is_first {
                 remove_unfinished(folder)?;
             }
-            check_room(folder)?;
+            check_room(folder, is_background)?;
             // A deposed leader may be writing the same object.
             let temporary = folder.join(format!("{:016x}{UNFINISHED}", host::random()));
-            storage::write_new(&temporary, &bytes).map_err(with_cause)?;
+            storage::write_shared(&temporary, &bytes, &top).map_err(with_cause)?;
             storage::rename(&temporary, path)
                 .map_err(with_cause)
                 .inspect_err(|_| drop(storage::remove(&temporary)))
@@ -74,25 +87,60 @@ impl Objects for FolderObjects {
     }
 
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Bytes>> {
-        self.run(name, |path| storage::read(path).map(Bytes::from).map_err(with_cause))
+        self.run(&self.threads, name, |path| storage::read(path).map(Bytes::from).map_err(with_cause))
     }
 
     fn list_top(&self) -> BoxFuture<'_, io::Result<Vec<String>>> {
-        self.list("")
+        self.run(&self.threads, "", |path| unless_missing(storage::list(path)))
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
-        self.run(folder, |path| unless_missing(storage::list(path)))
+        self.run(&self.upkeep_threads, folder, |path| unless_missing(storage::list(path)))
+    }
+
+    fn list_page<'a>(&'a self, folder: &'a str, after: &'a str) -> BoxFuture<'a, io::Result<ObjectPage>> {
+        attempt::allow(LISTING_MAX);
+        let after = after.to_owned();
+        self.run(&self.upkeep_threads, folder, move |path| unless_missing(page(path, &after, PAGE_FILES)))
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<()>> {
-        self.run(name, |path| unless_missing(storage::remove(path)))
+        self.run(&self.upkeep_threads, name, |path| unless_missing(storage::remove(path)))
+    }
+
+    fn delete_all<'a>(&'a self, names: &'a [String]) -> BoxFuture<'a, io::Result<()>> {
+        let paths = Vec::from_iter(names.iter().map(|name| self.path.join(name)));
+        self.run(&self.upkeep_threads, "", move |_| storage::remove_files(&paths).map_err(with_cause))
     }
 }
 
+/// A directory has no order, so each page reads all of it, and keeps the lowest names.
+fn page(folder: &Path, after: &str, files_max: usize) -> Result<ObjectPage, FileError> {
+    let mut lowest = BinaryHeap::new();
+    let mut has_more = false;
+    for file in storage::entries(folder)? {
+        let file = file?;
+        if file.as_str() <= after {
+            continue;
+        }
+        if lowest.len() < files_max {
+            lowest.push(file);
+            continue;
+        }
+        has_more = true;
+        if let Some(mut highest) = lowest.peek_mut().filter(|highest| file < **highest) {
+            *highest = file;
+        }
+    }
+    Ok(ObjectPage { files: lowest.into_sorted_vec(), has_more })
+}
+
 /// A crash leaves them. If one is still being written, its upload fails and is repeated.
+///
+/// An upload waits for this, so it reads only as many names as a merged folder has.
 fn remove_unfinished(folder: &Path) -> io::Result<()> {
-    for file in unless_missing(storage::list(folder))? {
+    for file in storage::entries(folder).map_err(with_cause)?.take(PAGE_FILES) {
+        let file = file.map_err(with_cause)?;
         if file.ends_with(UNFINISHED) {
             unless_missing(storage::remove(&folder.join(file)))?;
         }
@@ -101,13 +149,24 @@ fn remove_unfinished(folder: &Path) -> io::Result<()> {
 }
 
 /// The store's own files may be on the same volume.
-fn check_room(folder: &Path) -> io::Result<()> {
-    match storage::free_space(folder) {
-        Ok(space) if space.available_bytes < RESERVE_BYTES.min(space.total_bytes / 4) => {
-            Err(io::Error::other(format!("its volume has only {} MiB left", space.available_bytes >> 20)))
-        }
-        _ => Ok(()),
-    }
+fn check_room(folder: &Path, is_background: bool) -> io::Result<()> {
+    let Ok(space) = storage::free_space(folder) else { return Ok(()) };
+    let left = if space.available_bytes < RESERVE_BYTES.min(space.total_bytes / 4) {
+        format!("{} MiB", space.available_bytes >> 20)
+    } else if lacks_inodes(space.available_inodes, space.total_inodes, is_background) {
+        format!("{} inodes", space.available_inodes)
+    } else {
+        return Ok(());
+    };
+    let reason = format!("its volume has only {left} left: enlarge it, or shorten `keep`");
+    Err(io::Error::new(ErrorKind::StorageFull, reason))
+}
+
+/// A merge takes one inode to free hundreds, so it may use most of the reserve.
+fn lacks_inodes(available: u64, total: u64, is_background: bool) -> bool {
+    let reserve = RESERVE_INODES.min(total / 4) / if is_background { 8 } else { 1 };
+    // Some file systems without a limit report that none is free. Where that is true, the write fails.
+    (1..reserve).contains(&available)
 }
 
 fn unless_missing<T: Default>(result: Result<T, FileError>) -> io::Result<T> {
@@ -119,9 +178,18 @@ fn unless_missing<T: Default>(result: Result<T, FileError>) -> io::Result<T> {
 
 #[expect(clippy::needless_pass_by_value, reason = "it is the argument of `map_err`")]
 fn with_cause(error: FileError) -> io::Error {
-    io::Error::new(error.source.kind(), format!("{error}: {}", error.source))
+    let kind = error.source.kind();
+    let remedy = if kind == ErrorKind::PermissionDenied { SHARE } else { "" };
+    io::Error::new(kind, format!("{error}: {}{remedy}", error.source))
 }
 
 const UNFINISHED: &str = ".new";
 /// Well above the reserve at which a store rejects writes.
 const RESERVE_BYTES: u64 = 1 << 30;
+const RESERVE_INODES: u64 = 20_000;
+/// About 2 MiB, and two years of merged segments.
+const PAGE_FILES: usize = 20_000;
+const SHARE: &str = "; if several users share the archive, give them one group, and run `chgrp -R GROUP` and `chmod -R g+rwX` on its folder";
+
+#[cfg(test)]
+mod tests;

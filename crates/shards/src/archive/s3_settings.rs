@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::num::NonZeroU16;
 
 use netkernel::input::variable;
@@ -21,7 +21,10 @@ pub(super) fn read(
     environment: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Vec<(String, String)>, String> {
     let named = environment.filter_map(|(name, raw)| Some((name.into_string().ok()?, raw)));
-    let given = Vec::from_iter(named.filter(|(name, _)| name.starts_with("AWS_")));
+    let mut given = Vec::from_iter(named);
+    let has_proxy =
+        given.iter().any(|(name, raw)| PROXIES.contains(&&*name.to_ascii_uppercase()) && !raw.is_empty());
+    given.retain(|(name, _)| name.starts_with("AWS_"));
     let is_set = |wanted: &str| given.iter().any(|(name, raw)| name == wanted && !raw.is_empty());
     let mut variables = Vec::new();
     for (name, raw) in given.iter().filter(|(name, _)| !replacement(name).is_some_and(is_set)) {
@@ -29,8 +32,19 @@ pub(super) fn read(
             variables.push((name.clone(), value));
         }
     }
+    if is_plain_loopback(&variables) && !has_proxy && given.iter().all(|(name, _)| name != ALLOW_HTTP) {
+        variables.push((ALLOW_HTTP.to_owned(), "true".to_owned()));
+    }
     check_together(&variables.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect())?;
     Ok(variables)
+}
+
+/// Whether the endpoint is `http://` on this machine. A name could resolve to any address.
+fn is_plain_loopback(variables: &[(String, String)]) -> bool {
+    let address = |url: &str| url.strip_prefix("http://")?.split('/').next()?.parse::<SocketAddr>().ok();
+    let mut endpoints = variables.iter().filter(|(name, _)| ENDPOINTS.contains(&name.as_str())).peekable();
+    endpoints.peek().is_some()
+        && endpoints.all(|(_, url)| address(url).is_some_and(|at| at.ip().is_loopback()))
 }
 
 /// The variable that the client prefers to this one.
@@ -64,7 +78,7 @@ fn check_together(variables: &BTreeMap<&str, &str>) -> Result<(), String> {
     if variables.contains_key(KEY) != variables.contains_key(SECRET) {
         return Err(format!("set both {KEY} and {SECRET}, or neither"));
     }
-    let allows_http = variables.get("AWS_ALLOW_HTTP") == Some(&"true");
+    let allows_http = variables.get(ALLOW_HTTP) == Some(&"true");
     let has_endpoint = ENDPOINTS.iter().any(|name| variables.contains_key(name));
     for (name, value) in variables {
         if ENDPOINTS.contains(name) && value.starts_with("http:") && !allows_http {
@@ -138,13 +152,15 @@ fn is_name(text: &str) -> bool {
 
 const KEY: &str = "AWS_ACCESS_KEY_ID";
 const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
+const ALLOW_HTTP: &str = "AWS_ALLOW_HTTP";
+const PROXIES: [&str; 3] = ["HTTP_PROXY", "ALL_PROXY", "AWS_PROXY_URL"];
 const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"];
 const REGIONS: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
 /// Where the credentials of a role come from.
 const ROLE_ENDPOINTS: [&str; 3] =
     ["AWS_ENDPOINT_URL_STS", "AWS_METADATA_ENDPOINT", "AWS_CONTAINER_CREDENTIALS_FULL_URI"];
 /// The client checks its other options when it is built, but does not name the variable.
-const SWITCHES: [&str; 2] = ["AWS_ALLOW_HTTP", "AWS_VIRTUAL_HOSTED_STYLE_REQUEST"];
+const SWITCHES: [&str; 2] = [ALLOW_HTTP, "AWS_VIRTUAL_HOSTED_STYLE_REQUEST"];
 const EMPTY: &str = "it is empty: give it a value, or unset it";
 
 #[cfg(test)]
@@ -213,6 +229,17 @@ mod tests {
             ("AWS_PAGER", "any\ntext", "any\ntext"),
         ] {
             assert_eq!(read_with(&[("AWS_ALLOW_HTTP", "Yes"), (name, given)]).unwrap()[name], understood);
+        }
+    }
+
+    #[test]
+    fn plain_http_needs_no_switch_while_it_stays_on_this_machine() {
+        let local = ("AWS_ENDPOINT", "http://127.0.0.1:9");
+        assert_eq!(read_with(&[local]).unwrap()[ALLOW_HTTP], "true");
+        for change in
+            [(ALLOW_HTTP, "no"), ("http_proxy", "localhost"), ("AWS_ENDPOINT_URL", "http://192.0.2.1:9")]
+        {
+            assert!(read_with(&[local, change]).unwrap_err().contains(ALLOW_HTTP));
         }
     }
 
