@@ -19,6 +19,13 @@ impl ProgressBar {
         Self { due: is_watched.then(Instant::now) }
     }
 
+    /// Clears the line for a message. A bar returns with its next step.
+    pub(crate) fn erase() {
+        if std::io::stderr().is_terminal() {
+            overwrite("");
+        }
+    }
+
     /// `text` follows the bar.
     pub(crate) fn show(&mut self, done: u64, all: u64, text: impl FnOnce() -> String) {
         let now = Instant::now();

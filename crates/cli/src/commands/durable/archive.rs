@@ -10,7 +10,7 @@ use clusterluck::netkernel::NodeId;
 
 use super::documents::{self, Archived};
 use crate::clock::shown_time;
-use crate::output::{Answer, Format};
+use crate::output::{self, Answer, Format};
 use crate::progress_bar::ProgressBar;
 use crate::render::json::each;
 use crate::render::table::Table;
@@ -30,7 +30,7 @@ pub(super) struct ShowArchive {
 
 impl ShowArchive {
     pub(super) async fn run(self, format: Format) -> Result<Answer> {
-        let history = self.archive.history().await?;
+        let history = with_warnings(&self.archive).history().await?;
         let verified = match self.verify {
             true => Some(history.verify(progress(format)).await?),
             false => None,
@@ -75,8 +75,11 @@ pub(super) async fn restore(
     settings: &Settings,
     format: Format,
 ) -> Result<Answer> {
-    let restored =
-        archive.history().await?.restore(time, (data_dir, node), settings, progress(format)).await?;
+    let restored = with_warnings(archive)
+        .history()
+        .await?
+        .restore(time, (data_dir, node), settings, progress(format))
+        .await?;
     let document = documents::Restored::new(&restored);
     let text = format!(
         "restored {} as of {}, with replication factor {}\nstart `{node}` with this data directory and the other nodes without a store, all with a new archive\n",
@@ -85,6 +88,14 @@ pub(super) async fn restore(
         restored.copies
     );
     Ok(Answer::new(document, text))
+}
+
+/// A reader retries for minutes, which must not look like a hang.
+fn with_warnings(archive: &Archive) -> Archive {
+    archive.clone().on_retry(|error| {
+        ProgressBar::erase();
+        output::warn(&format!("retrying: {error}"));
+    })
 }
 
 fn table(periods: &[Period]) -> Table {
