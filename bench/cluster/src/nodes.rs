@@ -19,6 +19,7 @@ use crate::counter::{Counter, KIND};
 use crate::{Failure, PATIENCE, flows, shelf};
 
 pub const TABLE: &str = "values";
+pub const BUCKET: &str = "s3://backups/bench";
 pub const VOTERS: [&str; 3] = ["n0", "n1", "n2"];
 
 /// In place of a number of shards: the default of a new store, which grows with the cluster.
@@ -34,6 +35,8 @@ pub enum Layer {
     },
     /// A new store with the default settings, and an [archive](Nodes::archive) on the same disk.
     Archived,
+    /// The same, with its archive in [`BUCKET`]. The nodes inherit the `AWS_` variables.
+    ArchivedToS3,
     /// A durable store with the kinds of [`shelf`]. One that is held at version 1 stores its states in postcard.
     Collections {
         holds_version: bool,
@@ -146,6 +149,7 @@ impl Nodes {
                 if holds_version { "held" } else { "collections" }.to_owned()
             }
             Layer::Archived => "archived".to_owned(),
+            Layer::ArchivedToS3 => "s3".to_owned(),
             Layer::Accounts => "accounts".to_owned(),
             Layer::Workflows { shards } => format!("workflows {shards}"),
             Layer::Locks => "locks".to_owned(),
@@ -196,8 +200,11 @@ pub async fn serve_if_node() -> Result<(), Failure> {
             shelf::spawn(&store)?;
             store.ready(PATIENCE).await?;
         }
-        "archived" => {
-            let archive = Archive::folder(Path::new(folder).join(ARCHIVE));
+        place @ ("archived" | "s3") => {
+            let archive: Archive = match place {
+                "s3" => BUCKET.parse()?,
+                _ => Archive::folder(Path::new(folder).join(ARCHIVE)),
+            };
             let open =
                 cluster.durable().founder(VOTERS[0]).settings(|settings| settings.growing().archive(archive));
             let store = open.open().await?;

@@ -1,4 +1,4 @@
-//! Continuous backup to a folder on the store's own disk. These rows need Linux.
+//! Continuous backup to a folder on the store's own disk, or to an S3 server on this machine. These rows need Linux.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use clusterluck::durable::{Archive, Settings};
 use clusterluck::host::time_of_day;
 use clusterluck_bench_cluster::counter::Command;
-use clusterluck_bench_cluster::nodes::{Layer, Nodes};
+use clusterluck_bench_cluster::nodes::{BUCKET, Layer, Nodes};
 use clusterluck_bench_cluster::{CALLERS, Failure, PATIENCE, load};
-use testkit::Process;
+use testkit::{Process, S3Server};
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,13 +18,51 @@ use crate::{KEYS, Options, SHARDS};
 
 /// The rate of writes beside a store without an archive, what the loss of all disks would lose meanwhile, and the idle uploads.
 pub async fn cost(options: &Options) -> Result<(), Failure> {
-    let (archived, plain) = tokio::try_join!(start(), Store::start(3, SHARDS))?;
+    let (archived, plain) = tokio::try_join!(start(Layer::Archived), Store::start(3, SHARDS))?;
+    compare(&archived, &plain, &Archive::folder(archived.nodes.archive()), options).await?;
+
+    sleep(Duration::from_secs(10)).await;
+    let before = objects(&archived.nodes.archive())?;
+    sleep(Duration::from_secs(120)).await;
+    println!(
+        "two idle shards upload {} objects in two minutes",
+        objects(&archived.nodes.archive())? - before
+    );
+    Ok(())
+}
+
+/// The S3 client takes its settings from the environment, so this row starts itself again with them.
+pub async fn cost_of_s3(options: &Options) -> Result<(), Failure> {
+    if std::env::var_os(HAS_SERVER).is_some() {
+        let (archived, plain) = tokio::try_join!(start(Layer::ArchivedToS3), Store::start(3, SHARDS))?;
+        return compare(&archived, &plain, &BUCKET.parse::<Archive>()?, options).await;
+    }
+    let folder = tempfile::tempdir()?;
+    let weed = std::env::var_os("WEED").unwrap_or_else(|| INSTALLED_WEED.into());
+    let server = block_in_place(|| S3Server::start(Path::new(&weed), folder.path()))?;
+    let mut command = std::process::Command::new(std::env::current_exe()?);
+    server.configure(&mut command);
+    command.env(HAS_SERVER, "true").arg("archive-s3");
+    command.arg("--rounds").arg(options.rounds.to_string());
+    command.arg("--seconds").arg(options.round.as_secs_f64().to_string());
+    match block_in_place(|| command.status())?.success() {
+        true => Ok(()),
+        false => Err("the row `archive-s3` has failed".into()),
+    }
+}
+
+async fn compare(
+    archived: &Store,
+    plain: &Store,
+    archive: &Archive,
+    options: &Options,
+) -> Result<(), Failure> {
     let (load, mut rounds) =
         (Load { callers: CALLERS, keys: KEYS, command: Command::Add }, [Vec::new(), Vec::new()]);
-    let (archive, mut loss) = (Archive::folder(archived.nodes.archive()), Duration::ZERO);
+    let mut loss = Duration::ZERO;
     // Each round has whole uploads.
     let time = options.round.max(Duration::from_secs(8));
-    for store in [&archived, &plain] {
+    for store in [archived, plain] {
         store.create(0..KEYS).await?;
     }
     let first_point = async {
@@ -35,7 +73,7 @@ pub async fn cost(options: &Options) -> Result<(), Failure> {
     };
     timeout(PATIENCE, first_point).await??;
     for _ in 0..options.rounds {
-        let (figures, lost) = tokio::try_join!(archived.round(load, time), largest_loss(&archive, time))?;
+        let (figures, lost) = tokio::try_join!(archived.round(load, time), largest_loss(archive, time))?;
         loss = loss.max(lost);
         rounds[0].push(figures);
         rounds[1].push(plain.round(load, time).await?);
@@ -49,14 +87,6 @@ pub async fn cost(options: &Options) -> Result<(), Failure> {
     println!(
         "  {:.2} × the rate; the loss of all disks would have lost {loss:.1?} at most",
         ratios[ratios.len() / 2]
-    );
-
-    sleep(Duration::from_secs(10)).await;
-    let before = objects(&archived.nodes.archive())?;
-    sleep(Duration::from_secs(120)).await;
-    println!(
-        "two idle shards upload {} objects in two minutes",
-        objects(&archived.nodes.archive())? - before
     );
     Ok(())
 }
@@ -74,7 +104,7 @@ async fn largest_loss(archive: &Archive, time: Duration) -> Result<Duration, Fai
 
 /// Each restore has a process of its own, so that its memory is measured alone.
 pub async fn restore() -> Result<(), Failure> {
-    let store = start().await?;
+    let store = start(Layer::Archived).await?;
     for megabytes in [0..250, 250..1_000] {
         fill(&store, megabytes.clone()).await?;
         sleep(Duration::from_secs(30)).await;
@@ -107,8 +137,8 @@ pub async fn restore_if_restorer() -> Result<(), Failure> {
     std::process::exit(0)
 }
 
-async fn start() -> Result<Store, Failure> {
-    let nodes = Nodes::start(3, Layer::Archived)?;
+async fn start(layer: Layer) -> Result<Store, Failure> {
+    let nodes = Nodes::start(3, layer)?;
     nodes.await_growth().await?;
     Store::connect(nodes).await
 }
@@ -122,3 +152,5 @@ fn objects(archive: &Path) -> Result<usize, Failure> {
 }
 
 const RESTORER: &str = "restorer";
+const HAS_SERVER: &str = "BENCH_HAS_S3_SERVER";
+const INSTALLED_WEED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/bin/weed");

@@ -20,6 +20,7 @@
 //! | `restart` | a node with 5 GB becomes ready after a graceful stop, and after a crash |
 //! | `chatter` | the bytes that an idle node sends to one peer, with 3 nodes and with 32 |
 //! | `archive` | writes with and without continuous backup, what the loss of all disks loses, and idle uploads |
+//! | `archive-s3` | the same writes, with SeaweedFS on this machine as the archive. `WEED` names its program, if `.ci/install --full` has not installed it |
 //! | `restore` | restoring 250 MB and 1 GB from an archive |
 //! | `peers` | Restate and workerd. See [`clusterluck_bench_cluster::objects`] |
 //! | `collections` | the five rows below, in rounds of half the time. Each is beside a plain write or read |
@@ -82,6 +83,7 @@ async fn main() -> Result<(), Failure> {
             "restart" => growth::restart().await?,
             "chatter" => growth::chatter().await?,
             "archive" => archive::cost(&options).await?,
+            "archive-s3" => archive::cost_of_s3(&options).await?,
             "restore" => archive::restore().await?,
             "peers" => rates::beside_objects().await?,
             "log" => collections::log(&options).await?,
@@ -129,7 +131,7 @@ impl Options {
 }
 
 const DEFAULT_ROWS: [&str; 7] = ["one", "64", "512", "reads", "state", "idle", "faults"];
-const OTHER_ROWS: [&str; 12] = [
+const OTHER_ROWS: [&str; 13] = [
     "million",
     "four-million",
     "ten-million",
@@ -140,6 +142,7 @@ const OTHER_ROWS: [&str; 12] = [
     "restart",
     "chatter",
     "archive",
+    "archive-s3",
     "restore",
     "peers",
 ];
