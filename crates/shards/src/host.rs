@@ -221,6 +221,23 @@ impl Host {
         self.0.settings.get()?.archive.as_ref()
     }
 
+    /// Makes this node's [archive](Self::archive) that of the store, in place of one that is lost or given up. All shards upload new
+    /// images there, and **nodes that have another archive upload nothing**. If this node has none, the store no longer expects one.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`], also if the archive cannot be used or has another store. It may have taken effect, and is safe to repeat.
+    pub async fn switch_archive(&self, within: Duration) -> Result<(), Error> {
+        self.0.node()?.switch_archive(within).await
+    }
+
+    /// Has the archive get the present moment within seconds, which takes an idle store up to a minute. It does not wait for that.
+    pub fn archive_now(&self) {
+        if let Phase::Running(node) = self.0.phase() {
+            node.archive_now();
+        }
+    }
+
     /// Hands the leadership of all shards to other voters, and stops campaigning. Returns false if it still leads some after
     /// `within`.
     pub async fn hand_over(&self, within: Duration) -> bool {

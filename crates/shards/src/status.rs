@@ -180,7 +180,8 @@ pub enum Problem {
         /// The shards.
         shards: Vec<u16>,
     },
-    /// The archive does not get all writes, or is not pruned. The store goes on, and the node keeps trying.
+    /// The archive is not found, does not get all writes, has a damaged object, or is not merged and pruned.
+    /// The store goes on, and the node keeps trying.
     ArchiveFailing {
         /// The shard and the cause.
         reason: String,

@@ -114,6 +114,21 @@ pub(crate) struct Factor {
     pub(crate) copies: u8,
 }
 
+/// Which archive is a store's. It has no location, because each node may have its own path. The greater of two is the newer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ArchiveRecord {
+    pub(crate) store: u64,
+    pub(crate) serial: u64,
+    /// Random. `None` after an operator has ended the archiving.
+    pub(crate) id: Option<u64>,
+}
+
+impl ArchiveRecord {
+    pub(crate) fn after(earlier: Option<Self>, store: StoreInfo, id: Option<u64>) -> Self {
+        Self { store: store.id, serial: earlier.map_or(1, |earlier| earlier.serial.saturating_add(1)), id }
+    }
+}
+
 /// Why a replica may have lost the last record of its journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Doubt {

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::rows::Span;
-use super::{Doubt, Factor, Folder, Lineage, Shape, ShardId, StoreInfo, encode};
+use super::{ArchiveRecord, Doubt, Factor, Folder, Lineage, Shape, ShardId, StoreInfo, encode};
 use crate::error::Error;
 
 /// The name of this layer on every node.
@@ -41,6 +41,8 @@ pub(crate) enum Request {
     Split { store: u64, shard: ShardId, depth: u8 },
     /// Likewise, for a flag of the shard.
     SetFlag { store: u64, shard: ShardId, flag: Flag, is_set: bool },
+    /// An `Option` of why the leader of shard 0 does not commit it. Only members send it, and it needs version 4.
+    RecordArchive(ArchiveRecord),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +91,8 @@ pub(crate) struct Map {
 
 /// What each node casts to each other twice a second. It replaces Raft's heartbeats for all shards.
 ///
-/// Since 0.1.3 a [`HeartbeatTrailer`] follows it in every message, since 0.1.4 [`Splits`], and since 0.1.5 an [`Origin`].
+/// Since 0.1.3 a [`HeartbeatTrailer`] follows it in every message, since 0.1.4 [`Splits`], and since 0.1.5 an [`Origin`] and the
+/// newest known [`ArchiveRecord`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Heartbeat {
     pub(crate) store: Option<StoreInfo>,
@@ -190,7 +193,8 @@ pub struct SplitStatus {
 }
 
 /// What follows a [`Heartbeat`].
-pub(crate) type Trailers = (HeartbeatTrailer, Trailer<Splits>, Trailer<Origin>);
+pub(crate) type Trailers =
+    (HeartbeatTrailer, Trailer<Splits>, Trailer<Origin>, Trailer<Option<ArchiveRecord>>);
 
 /// The answer to [`ReplicaRequest::Describe`].
 pub(crate) type Description = (Option<Survivor>, Trailer<Option<Doubt>>, Trailer<Option<Shapes>>);
@@ -268,6 +272,8 @@ pub(crate) enum ReplicaRequest {
     KeepPinned { pin: u64, keeps: bool },
     /// Nothing. Founds the shard again from this replica of an ancestor, which still has its keys. Since 0.1.4.
     Inherit { ancestor: ShardId, from: ReplicaId, generation: u64, depth: u8 },
+    /// The first applied entries of `from..until`, for the archive. None if the log lacks the very first. Since 0.1.5.
+    ReadLog { to: ReplicaId, from: u64, until: u64 },
 }
 
 /// The hash of a replica's rows, as of one entry.

@@ -34,7 +34,7 @@ pub(super) async fn run(node: Arc<Node>) -> Result<(), Broken> {
             if shard.machine.log.state().purged < Some(position)
                 && let Some(index) = replicated(&node, shard)
             {
-                shard.replica.compact(index.min(position.index).min(node.archived(shard))).await;
+                shard.replica.compact(index.min(position.index).min(node.archived(shard)?)).await;
                 is_purging = true;
             }
         }

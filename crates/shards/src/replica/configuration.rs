@@ -40,10 +40,11 @@ impl Node {
         if self.settings.holds_version { self.disk.version() } else { VERSION }
     }
 
-    /// Reads the newest replication factor, and begins to upgrade the files if that is due. It runs before each heartbeat.
+    /// Reads the newest replication factor and archive, and begins to upgrade the files if that is due. It runs before each heartbeat.
     pub(super) fn follow_configuration(self: &Arc<Self>) -> Result<(), Broken> {
         if let Some(first) = self.shard(0) {
             self.learn_factor(first.read_row(&rows::FACTOR)?);
+            self.learn_archive(first.read_row(&rows::ARCHIVE)?);
         }
         let due = self
             .disk

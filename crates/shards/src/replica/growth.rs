@@ -40,7 +40,7 @@ impl Node {
         Ok(())
     }
 
-    async fn ask_leader(
+    pub(super) async fn ask_leader(
         &self,
         shard: ShardId,
         request: impl Fn(u64) -> Request,

@@ -112,6 +112,7 @@ impl Node {
         locked(&self.disk.seen).retain(members);
         self.clock.retain(members);
         let (mut heartbeat, trailer, splits, origin) = self.heartbeat();
+        let archive = self.archive_record();
         let mut peers = locked(&self.peers);
         peers.retain(members);
         heartbeat.claims.iter().for_each(|claim| peers.claimed(claim.clone(), &splits.led));
@@ -123,12 +124,12 @@ impl Node {
         self.reshaped.notify_waiters();
         for member in unknown {
             heartbeat.folders_seen = locked(&self.disk.seen).folders(member);
-            let hello = encode(&(Request::Hello(heartbeat.clone()), &trailer, &splits, &origin));
+            let hello = encode(&(Request::Hello(heartbeat.clone()), &trailer, &splits, &origin, archive));
             self.tasks.spawn(Arc::clone(self).greet(member.clone(), hello));
         }
         for member in open {
             heartbeat.folders_seen = locked(&self.disk.seen).folders(member);
-            let body = encode(&(&heartbeat, &trailer, &splits, &origin));
+            let body = encode(&(&heartbeat, &trailer, &splits, &origin, archive));
             // The next round repeats it.
             let _lost = self.context.net.try_cast_ahead(member, &self.layer, body);
         }
@@ -162,9 +163,11 @@ impl Node {
         mut heartbeat: Heartbeat,
         trailers: Option<Trailers>,
     ) {
-        let (trailer, splits, origin) = match trailers {
-            Some((trailer, Trailer(splits), Trailer(origin))) => (Some(trailer), splits, origin),
-            None => (None, None, None),
+        let (trailer, splits, origin, archive) = match trailers {
+            Some((trailer, Trailer(splits), Trailer(origin), Trailer(archive))) => {
+                (Some(trailer), splits, origin, archive.flatten())
+            }
+            None => (None, None, None, None),
         };
         let names_own_folders = splits.is_some();
         let room_mib = splits.as_ref().map(|splits| splits.room_mib);
@@ -189,6 +192,7 @@ impl Node {
         }
         if is_same_store {
             self.learn_lineage(&lineage);
+            self.learn_archive(archive);
             self.stamps().hear_written(written);
             self.learn_factor(trailer.as_ref().and_then(|trailer| trailer.factor));
             for shard in self.shards() {

@@ -50,6 +50,7 @@ impl Node {
             shard.tasks.spawn(doubt::resolve(Arc::clone(self), Arc::clone(&shard)));
         }
         self.learn_factor(shard.read_row(&rows::FACTOR)?);
+        self.learn_archive(shard.read_row(&rows::ARCHIVE)?);
         locked(&self.shards).insert(shard.number, Arc::clone(&shard));
         self.news.notify_one();
         Ok(shard)
@@ -148,14 +149,21 @@ impl Node {
             ReplicaRequest::ReadPinned { pin, span, limit } => {
                 Some(Answer::done(&Box::pin(self.read_pinned(number, pin, span, limit)).await?))
             }
-            ReplicaRequest::KeepPinned { pin, keeps } => self.shard(number).map(|shard| {
-                match keeps {
-                    true => drop(shard.machine.rows.pinned(pin)),
-                    false => shard.machine.rows.unpin(Some(pin)),
-                }
-                Answer::done(&())
-            }),
+            ReplicaRequest::ReadLog { to, from, until } => match named(to) {
+                Some(shard) => Some(Answer::done(&shard.applied_entries(from..until).await?)),
+                None => None,
+            },
+            ReplicaRequest::KeepPinned { pin, keeps } => self.keep_pinned(number, pin, keeps),
         })
+    }
+
+    fn keep_pinned(&self, number: ShardId, pin: u64, keeps: bool) -> Option<Answer> {
+        let shard = self.shard(number)?;
+        match keeps {
+            true => drop(shard.machine.rows.pinned(pin)),
+            false => shard.machine.rows.unpin(Some(pin)),
+        }
+        Some(Answer::done(&()))
     }
 
     async fn read_pinned(

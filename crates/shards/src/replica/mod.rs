@@ -16,12 +16,12 @@ mod peers;
 mod placement;
 mod recovery;
 mod report;
-mod retention;
 mod rivals;
 mod serving;
 mod shapes;
 mod shard;
 mod split;
+mod survey;
 mod transport;
 mod upkeep;
 
@@ -37,12 +37,12 @@ use netkernel::{Net, NodeId, Peer, Responder, ServerName};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
+use self::archiving::Archiving;
 use self::audit::Audits;
 use self::peers::Peers;
 use self::placement::Layout;
 pub use self::recovery::Recovery;
 pub(crate) use self::recovery::has_quorum;
-use self::retention::Uploaded;
 use self::rivals::Rivals;
 use self::shard::Shard;
 use self::upkeep::FullPeers;
@@ -101,7 +101,7 @@ pub(crate) struct Node {
     /// It has got its store from another node since it opened its files.
     has_joined: AtomicBool,
     pages_staged: AtomicU64,
-    uploaded: Uploaded,
+    archiving: Archiving,
 }
 
 impl Node {
@@ -138,7 +138,7 @@ impl Node {
             is_restored: AtomicBool::new(false),
             has_joined: AtomicBool::new(false),
             pages_staged: AtomicU64::new(0),
-            uploaded: Uploaded::default(),
+            archiving: Archiving::default(),
         });
         // A start that is cancelled must leave no replica running, and no file locked.
         let unfinished = node.tasks.guard();
@@ -160,6 +160,7 @@ impl Node {
         node.spawn(Arc::clone(&node).hash_marked_rows());
         node.tasks.spawn(Arc::clone(&node).audit_periodically());
         node.spawn(Arc::clone(&node).store_rivals());
+        node.spawn(Arc::clone(&node).watch_archive());
         unfinished.disarm();
         node
     }
@@ -210,7 +211,8 @@ impl Node {
                 self.hear(from, heartbeat, postcard::from_bytes(rest).ok());
                 let (mut heartbeat, trailer, splits, origin) = self.heartbeat();
                 heartbeat.folders_seen = locked(&self.disk.seen).folders(from);
-                Answer::done(&(Greeting::Open(heartbeat), trailer, splits, origin)).send(responder);
+                let archive = self.archive_record();
+                Answer::done(&(Greeting::Open(heartbeat), trailer, splits, origin, archive)).send(responder);
             }
             Request::Room { is_full } => {
                 self.hear_room(from, is_full);
@@ -246,6 +248,7 @@ impl Node {
                 true => self.spawn(Arc::clone(self).commit_factor(copies, responder)),
                 false => Answer::retry("it is not part of this durable store").send(responder),
             },
+            Request::RecordArchive(record) => self.spawn(Arc::clone(self).commit_archive(record, responder)),
             Request::Lead { shard, .. } => self.lead((shard, None), peer.role, rest, responder),
             Request::LeadAt { shard, depth, stamp, .. } => {
                 if self.settings.rules.keep(Rule::StampRequests) {

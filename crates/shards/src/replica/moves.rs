@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{ReplicaId, Role, Status};
-use netkernel::NodeId;
+use netkernel::{NodeId, host};
 
 use super::Node;
 use super::peers::SILENCE;
@@ -21,6 +21,13 @@ impl Shard {
         loop {
             let (layout, status) = (Arc::clone(&layouts.borrow_and_update()), self.replica.status());
             let step = self.placement(&layout, &status).next_step(self.replica.id());
+            if matches!(step, Step::Add { .. } | Step::SetVoters(_)) {
+                host::select! {
+                    biased;
+                    () = self.archive_snapshots(&status) => {}
+                    _never_closed = layouts.changed() => continue,
+                }
+            }
             let has_progressed = match step {
                 // In this task, so that no replica is added between the check of the versions and their entry.
                 Step::Rest if !self.commit_configuration(&layout, &status).await => false,
@@ -48,6 +55,14 @@ impl Shard {
                 node.news.notify_one();
             }
             tokio::time::sleep(if has_progressed { Duration::from_millis(5) } else { RETRY }).await;
+        }
+    }
+
+    /// A replica lacks the entries before its snapshot. The archive gets them before that replica votes, or another is removed.
+    async fn archive_snapshots(&self, status: &Status) {
+        let is_urgent = status.membership.is_joint() || self.awaited_voters().is_some();
+        if let Some(checkpoint) = self.machine.rows.stored().applied.position.filter(|_| !is_urgent) {
+            self.uploads.flush(checkpoint.index).await;
         }
     }
 

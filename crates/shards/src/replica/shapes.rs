@@ -165,7 +165,7 @@ impl Shard {
             .iter()
             .any(|voters| voters.iter().filter(|id| is_alive(**id)).count() <= voters.len() / 2);
         let split = locked(&self.split).clone();
-        let archived = locked(&self.uploads).as_ref().map(|uploads| uploads.archived);
+        let archived = self.uploads.archived();
         Some(Led {
             shard: self.number,
             shape: self.shape().ok()?,

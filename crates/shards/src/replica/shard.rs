@@ -42,10 +42,9 @@ pub(super) struct Shard {
     /// The split that this leader runs, or has been asked for.
     pub(super) split: Mutex<Option<SplitStatus>>,
     pub(super) split_wanted: tokio::sync::Notify,
-    /// While it leads, and has an archive.
-    pub(super) uploads: Mutex<Option<Uploads>>,
+    pub(super) uploads: Uploads,
     /// What this leader has last found wrong with the archive as a whole.
-    pub(super) survey: Mutex<Option<Problem>>,
+    pub(super) survey: Mutex<Vec<Problem>>,
     pub(super) ticks: Arc<Ticks>,
     state: Mutex<State>,
 }
@@ -84,7 +83,7 @@ impl Shard {
             phase: Mutex::new(Phase::Following),
             split: Mutex::default(),
             split_wanted: tokio::sync::Notify::new(),
-            uploads: Mutex::default(),
+            uploads: Uploads::default(),
             survey: Mutex::default(),
             ticks: Arc::default(),
             state: Mutex::new(State { status, last_claim: None, announced: [0; 2] }),
@@ -139,8 +138,8 @@ impl Shard {
                 }
                 self.enter(Phase::Following);
                 *locked(&self.split) = None;
-                *locked(&self.uploads) = None;
-                *locked(&self.survey) = None;
+                self.uploads.end();
+                locked(&self.survey).clear();
             } else {
                 self.replica.changed(&status).await;
             }

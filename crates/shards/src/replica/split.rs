@@ -41,6 +41,8 @@ pub(super) struct Split<'a> {
     /// The first row that is not copied yet.
     next: Option<Bytes>,
     keys: u64,
+    /// What the child has received since the split last waited for the archive.
+    unarchived_bytes: usize,
     _alone: tokio::sync::MutexGuard<'a, ()>,
 }
 
@@ -170,11 +172,15 @@ impl Shard {
             changes: Changes::follow(&self.machine.rows),
             next: Some(Bytes::new()),
             keys: 0,
+            unarchived_bytes: 0,
             _alone: alone,
         };
         while split.next.is_some() {
             split.copy_page().await?;
             split.copy_changes().await?;
+            if split.next.is_none() || split.unarchived_bytes >= UNARCHIVED_BYTES.get() {
+                split.await_archive().await?;
+            }
         }
         split.await_quiet(serving).await?;
         Ok(split)
@@ -290,8 +296,17 @@ impl Split<'_> {
             (batch, rest) = rest.split_at(rest.iter().take_while(fits).count().max(1));
             child.propose(*term, batch).await.then_some(()).ok_or(LEADER_CHANGED)?;
             locked(&self.parent.0.split).get_or_insert_default().copied_bytes += rows::size(batch) as u64;
+            self.unarchived_bytes += rows::size(batch);
         }
         Ok(())
+    }
+
+    /// A copy that outran a healthy archive would overflow the child's log, and hold up every point after the split.
+    async fn await_archive(&mut self) -> Result<(), Abort> {
+        let child = Arc::clone(&self.child.0);
+        self.unarchived_bytes = 0;
+        let flushed = child.uploads.flush(child.machine.rows.applied_index().unwrap_or(0));
+        self.copy_until(flushed, Instant::now() + QUIET_WITHIN).await.map(drop)
     }
 
     /// The application stays paused if it succeeds.
@@ -451,6 +466,8 @@ const LEADER_CHANGED: &str = "a leader has changed";
 const NOT_QUIET: &str = "it waits for other shards, or a backup is beginning";
 /// Turns wait behind one page of deletions.
 const PAGE_ROWS: Limit = Limit::new("rows of a page of a split", 4_096, 4);
+/// A part of what a replica keeps of its log.
+const UNARCHIVED_BYTES: Limit = Limit::new("bytes of a split that are not archived", 2 << 20, 1 << 10);
 const REPLICAS_WITHIN: Duration = Duration::from_secs(30);
 /// How often it copies the changes before a pause, however many remain.
 const ROUNDS_MAX: usize = 16;

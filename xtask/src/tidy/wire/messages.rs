@@ -147,6 +147,8 @@ const ALSO: &[(&str, &str, &str)] = &[
     ("shards", "Page", "FORMAT"),
     ("shards", "Counters", "FORMAT"),
     ("shards", "Logged", "FORMAT"),
+    ("shards", "Label", "FORMAT"),
+    ("shards", "Uploaded", "FORMAT"),
     ("shards", "Meta", "CURRENT_FORMAT"),
     ("durable", "Operation", "PROTOCOL"),
     ("durable", "Reply", "PROTOCOL"),

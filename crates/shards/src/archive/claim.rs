@@ -1,0 +1,46 @@
+//! The objects at the top of an archive, by which a node recognises that of its store under any path.
+
+use bytes::Bytes;
+
+use super::layout::Identity;
+use super::{Archive, ArchiveError};
+use crate::format::{ArchiveRecord, StoreInfo};
+
+impl Archive {
+    /// Fails if the archive has another store. Otherwise it belongs to this one from now on.
+    pub(crate) async fn claim(&self, store: StoreInfo) -> Result<(), ArchiveError> {
+        match self.identify(&self.list_top().await?)? {
+            Some(owner) if owner.id == store.id => Ok(()),
+            Some(owner) => Err(self.of_other_store(owner.id)),
+            None => self.put(&Identity::name(store), Bytes::from_static(Identity::CONTENT)).await,
+        }
+    }
+
+    /// Distinguishes it from all earlier archives of its store.
+    pub(crate) async fn put_marker(&self, record: ArchiveRecord) -> Result<(), ArchiveError> {
+        match marker(record) {
+            Some(name) => self.put(&name, Bytes::from_static(MARKER)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Whether it belongs to a store, and is the archive that its record names, if any. It lists nothing.
+    pub(crate) async fn is_of(
+        &self,
+        store: StoreInfo,
+        record: Option<ArchiveRecord>,
+    ) -> Result<bool, ArchiveError> {
+        for name in record.and_then(marker).into_iter().chain([Identity::name(store)]) {
+            if self.get(&name).await?.is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+fn marker(ArchiveRecord { store, serial, id }: ArchiveRecord) -> Option<String> {
+    id.map(|id| format!("archive-{store:016x}-{serial:x}-{id:016x}"))
+}
+
+const MARKER: &[u8] = b"The nodes of a Clusterluck store upload only where they find this object.\n";

@@ -1,0 +1,295 @@
+//! Which archive is the store's, and whether this node finds it.
+//!
+//! The leader of shard 0 puts a marker into the store's first archive, and commits its [record](ArchiveRecord). Heartbeats spread that.
+//! A node uploads only while it finds the marker, and only an operator replaces the record.
+//!
+//! Below version 4 there is no record. Stamps then prove that the store has had an archive, and any archive of the store is accepted.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use netkernel::{Responder, host};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use super::progress::FAILURE_GRACE;
+use super::{PAUSE_MAX, PAUSE_MIN, RECORD_VERSION};
+use crate::archive::{Archive, ArchiveError};
+use crate::disk::Broken;
+use crate::error::{Error, SplitError};
+use crate::format::{Answer, ArchiveRecord, Request, StoreInfo, encode, rows};
+use crate::replica::Node;
+use crate::replica::shard::Shard;
+use crate::sync::locked;
+
+/// A node's search for the archive of its store.
+#[derive(Default)]
+pub(super) struct Search {
+    state: Mutex<State>,
+    changed: Notify,
+    repeated: Notify,
+}
+
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct State {
+    /// The newest that this node knows.
+    record: Option<ArchiveRecord>,
+    place: Place,
+}
+
+/// What is at the location in this node's settings.
+#[derive(Clone, Default, PartialEq, Eq)]
+enum Place {
+    /// It has not answered yet.
+    #[default]
+    Unknown,
+    /// The store has no archive, and the leader of shard 0 is to begin one.
+    NotBegun,
+    Found,
+    /// The store has an archive, but not there.
+    Missing,
+    /// Requests fail, or it has another store.
+    Unusable {
+        error: String,
+        since: Instant,
+    },
+}
+
+/// What one look at the archive rests on. It is read first, so that an archive which is begun meanwhile does not count as missing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Facts {
+    store: StoreInfo,
+    record: Option<ArchiveRecord>,
+    has_archive: bool,
+    may_begin: bool,
+    must_record: bool,
+}
+
+impl Search {
+    pub(super) async fn found(&self) -> State {
+        self.until(|state| state.place == Place::Found).await
+    }
+
+    pub(super) async fn differs_from(&self, earlier: &State) {
+        self.until(|state| state != earlier).await;
+    }
+
+    /// Looks again at once, because the archive may have vanished.
+    pub(super) fn repeat(&self) {
+        self.repeated.notify_one();
+    }
+
+    /// Why this node uploads nothing, if an operator has to act.
+    pub(super) fn failure(&self, archive: Option<&Archive>) -> Option<String> {
+        let State { record, place } = locked(&self.state).clone();
+        match (archive, place) {
+            (None, _) => record.and_then(|record| record.id).map(|_| NOT_SET.to_owned()),
+            (Some(archive), Place::Missing) => Some(format!("{archive} {MISSING}")),
+            (_, Place::Unusable { error, since }) if since.elapsed() >= FAILURE_GRACE => Some(error),
+            _ => None,
+        }
+    }
+
+    /// Why its leaders wait.
+    pub(super) fn obstacle(&self) -> String {
+        match &locked(&self.state).place {
+            Place::NotBegun => "the leader of shard 0 has not begun the archive".to_owned(),
+            Place::Unusable { error, .. } => error.clone(),
+            _ => "the archive does not answer".to_owned(),
+        }
+    }
+
+    async fn until(&self, holds: impl Fn(&State) -> bool) -> State {
+        loop {
+            let changed = self.changed.notified();
+            let state = locked(&self.state).clone();
+            if holds(&state) {
+                return state;
+            }
+            changed.await;
+        }
+    }
+
+    /// Takes the outcome of a look, unless the record has changed meanwhile.
+    fn conclude(&self, archive: &Archive, facts: Facts, outcome: Result<Place, ArchiveError>) {
+        let mut state = locked(&self.state);
+        if state.record != facts.record {
+            return;
+        }
+        let place = match (outcome, &state.place) {
+            (Ok(place), _) => place,
+            // The uploads retry and report by themselves.
+            (Err(_), Place::Found) => return,
+            (Err(error), &Place::Unusable { since, .. }) => {
+                Place::Unusable { error: error.to_string(), since }
+            }
+            (Err(error), _) => {
+                let error = error.to_string();
+                tracing::warn!(error, "a request to the archive is retried");
+                Place::Unusable { error, since: Instant::now() }
+            }
+        };
+        if place == Place::Missing && state.place != place {
+            tracing::error!(archive = archive.to_string(), "this location {MISSING}");
+        }
+        state.place = place;
+        self.changed.notify_waiters();
+    }
+}
+
+impl Node {
+    /// Whether the archive in this node's settings is that of its store. Otherwise nothing there may be changed.
+    pub(in crate::replica) fn has_found_archive(&self) -> bool {
+        locked(&self.archiving.search.state).place == Place::Found
+    }
+
+    pub(in crate::replica) fn archive_record(&self) -> Option<ArchiveRecord> {
+        locked(&self.archiving.search.state).record
+    }
+
+    pub(in crate::replica) fn learn_archive(&self, record: Option<ArchiveRecord>) {
+        let store = self.disk.store().map(|store| store.id);
+        let search = &self.archiving.search;
+        let mut state = locked(&search.state);
+        if record > state.record && record.map(|record| record.store) == store {
+            *state = State { record, place: Place::Unknown };
+            search.changed.notify_waiters();
+            self.news.notify_one();
+        }
+    }
+
+    /// Looks for the archive now and then. Followers do too, so that a missing volume is reported before it is needed.
+    pub(in crate::replica) async fn watch_archive(self: Arc<Self>) -> Result<(), Broken> {
+        let Some(archive) = &self.settings.archive else { return Ok(()) };
+        // One for all attempts, so that those which fail leave no further markers.
+        let id = host::random();
+        let mut backoff = PAUSE_MIN;
+        loop {
+            let facts = self.facts_other_than(None).await?;
+            let outcome = self.look(archive, facts, id).await;
+            self.archiving.search.conclude(archive, facts, outcome);
+            let is_settled = self.has_found_archive() && !facts.must_record;
+            let pause = if is_settled { LOOK_PERIOD } else { backoff };
+            backoff = if is_settled { PAUSE_MIN } else { (backoff * 2).min(PAUSE_MAX) };
+            host::select! {
+                biased;
+                changed = self.facts_other_than(Some(facts)) => backoff = changed.map(|_| PAUSE_MIN)?,
+                () = self.archiving.search.repeated.notified() => {}
+                () = sleep(pause) => {}
+            }
+        }
+    }
+
+    async fn facts_other_than(&self, known: Option<Facts>) -> Result<Facts, Broken> {
+        loop {
+            let heartbeat = self.reshaped.notified();
+            match self.facts()? {
+                Some(facts) if Some(facts) != known => return Ok(facts),
+                _ => heartbeat.await,
+            }
+        }
+    }
+
+    fn facts(&self) -> Result<Option<Facts>, Broken> {
+        let Some(store) = self.disk.store() else { return Ok(None) };
+        let first = self.first_shard_if_serving()?;
+        let record = self.archive_record();
+        let has_archive = record.map_or_else(|| self.stamps().latest() > 0, |record| record.id.is_some());
+        let mut facts = Facts { store, record, has_archive, may_begin: false, must_record: false };
+        if let Some(first) = first {
+            facts.may_begin = !has_archive && self.may_stamp();
+            facts.must_record = record.is_none_or(|record| record.id.is_none()) && first.may_record()?;
+        }
+        Ok(Some(facts))
+    }
+
+    /// A shard that serves has applied its log. So this node then knows its last stamp, and its record.
+    fn first_shard_if_serving(&self) -> Result<Option<Arc<Shard>>, Broken> {
+        let first = self.shard(0).filter(|first| first.serving().is_some());
+        if let Some(first) = &first {
+            self.learn_archive(first.read_row(&rows::ARCHIVE)?);
+        }
+        Ok(first)
+    }
+
+    async fn look(&self, archive: &Archive, facts: Facts, id: u64) -> Result<Place, ArchiveError> {
+        if facts.may_begin {
+            archive.claim(facts.store).await?;
+        } else if !archive.is_of(facts.store, facts.record).await? {
+            return Ok(if facts.has_archive { Place::Missing } else { Place::NotBegun });
+        }
+        if facts.must_record {
+            let record = ArchiveRecord::after(facts.record, facts.store, Some(id));
+            archive.put_marker(record).await?;
+            let _or_by_the_next_look = self.record_archive(record, Instant::now()).await;
+        }
+        Ok(Place::Found)
+    }
+
+    /// Makes the archive in this node's settings that of the store, or records that it has none.
+    pub(crate) async fn switch_archive(&self, within: Duration) -> Result<(), Error> {
+        let deadline = Instant::now() + within;
+        let store =
+            self.disk.store().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
+        let known = self.archive_record();
+        let archive = self.settings.archive.as_ref();
+        let record = ArchiveRecord::after(known, store, archive.map(|_| host::random()));
+        let may_record = self.disk.version() >= RECORD_VERSION;
+        if let Some(archive) = archive {
+            // A repeated command adds a marker to the same archive, whose uploads go on.
+            let begin = async {
+                archive.claim(store).await?;
+                if may_record { archive.put_marker(record).await } else { Ok(()) }
+            };
+            let silent = |_| Error::unavailable(format_args!("the archive {archive} does not answer"));
+            tokio::time::timeout_at(deadline, begin).await.map_err(silent)?.map_err(Error::unavailable)?;
+        }
+        if may_record {
+            self.record_archive(record, deadline).await?;
+        }
+        self.archiving.search.repeat();
+        Ok(())
+    }
+
+    async fn record_archive(&self, record: ArchiveRecord, deadline: Instant) -> Result<(), Error> {
+        let recorded = self.ask_leader(0, |_| Request::RecordArchive(record), deadline).await;
+        recorded.map_err(|error| match error {
+            SplitError::Refused { reason, .. } => Error::Unavailable { reason },
+            SplitError::Store(error) => error,
+        })?;
+        self.learn_archive(Some(record));
+        Ok(())
+    }
+
+    /// Answers [`Request::RecordArchive`].
+    pub(in crate::replica) async fn commit_archive(
+        self: Arc<Self>,
+        record: ArchiveRecord,
+        responder: Responder,
+    ) -> Result<(), Broken> {
+        let first = self.first_shard_if_serving()?.filter(|first| first.store.id == record.store);
+        let is_outdated =
+            self.archive_record().is_some_and(|known| known != record && known.serial >= record.serial);
+        let entry = encode(&[(rows::ARCHIVE, Some(encode(&record)))].as_slice());
+        let answer = match first.and_then(|first| Some((first.replica.leading()?, first))) {
+            Some(_) if is_outdated => Answer::done(&Some("the store has recorded another archive meanwhile")),
+            Some((_, first)) if !first.may_record()? => {
+                Answer::retry("shard 0 has not reached version 4 of the store: its replicas must all be up")
+            }
+            Some((term, first)) if first.replica.propose(term, entry).await.is_ok() => {
+                self.learn_archive(Some(record));
+                Answer::done(&None::<String>)
+            }
+            _ => Answer::retry(format_args!("`{}` does not lead shard 0", self.context.me)),
+        };
+        answer.send(responder);
+        Ok(())
+    }
+}
+
+/// A look takes two small requests.
+const LOOK_PERIOD: Duration = Duration::from_secs(15);
+const MISSING: &str = "does not have the store's archive, so this node uploads nothing: mount its volume or correct the setting; \
+    to begin a new archive there, run `clusterluck durable switch-archive` on this node";
+const NOT_SET: &str = "the store has an archive, and this node has none: set `CLUSTERLUCK_ARCHIVE`; \
+    to stop archiving, run `clusterluck durable switch-archive` on this node";

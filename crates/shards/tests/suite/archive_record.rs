@@ -1,0 +1,234 @@
+//! A store records its archive. A node that does not find it uploads nothing and says so, until an operator decides.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use netkernel::host::time_of_day;
+use shards::{Archive, Error, History, MemoryObjects, Problem, Settings};
+use sim::{Machine, MeshNode, SECOND, World};
+
+use crate::site::{Site, in_a_world, member};
+
+/// Three nodes, each with its own path to what it has mounted. `n1` and `n2` lead a shard.
+struct Mounted {
+    site: Site,
+    setup: Arc<Mutex<Setup>>,
+}
+
+#[derive(Clone, Default)]
+struct Setup {
+    volumes: BTreeMap<String, MemoryObjects>,
+    is_held_at_3: bool,
+    restored_from: Option<History>,
+}
+
+const ALL: [&str; 3] = ["n1", "n2", "n3"];
+
+impl Setup {
+    async fn settings(self) -> sim::Result<Settings> {
+        let name = Machine::current().unwrap().name();
+        let settings = Settings::default().shards(2).hold_version(self.is_held_at_3);
+        if name == "n1" && !storage::exists("/data/durable/state.redb".as_ref()) {
+            let (folder, id) = ("/data".as_ref(), name.parse()?);
+            if let Some(history) = self.restored_from {
+                history.restore(None, (folder, &id), &settings, drop).await?;
+            } else if self.is_held_at_3 {
+                shards::found::<()>(folder, &id, &settings, |store| store.upgrade_to(3).map(Ok)).unwrap();
+            }
+        }
+        Ok(match self.volumes.get(&name) {
+            Some(volume) => settings.archive(Archive::new(&format!("/mnt/{name}"), volume.clone())),
+            None => settings,
+        })
+    }
+}
+
+impl Mounted {
+    async fn start(world: &World, volume: &MemoryObjects, is_held_at_3: bool) -> sim::Result<Self> {
+        let volumes = ALL.map(|node| (node.to_owned(), volume.clone())).into();
+        let setup = Arc::new(Mutex::new(Setup { volumes, is_held_at_3, restored_from: None }));
+        let shared = Arc::clone(&setup);
+        let program = move |node: MeshNode| {
+            let setup = shared.lock().unwrap().clone();
+            async move { member(node, setup.settings().await?).await }
+        };
+        let store =
+            Self { site: Site { world: world.clone(), nodes: world.start(3, program).await? }, setup };
+        world.run_for(5 * SECOND).await;
+        store.archives_to(volume).await;
+        Ok(store)
+    }
+
+    async fn restart(&self, nodes: &[&str], volume: Option<&MemoryObjects>) {
+        for &node in nodes {
+            let volumes = &mut self.setup.lock().unwrap().volumes;
+            volumes.remove(node);
+            volumes.extend(volume.map(|volume| (node.to_owned(), volume.clone())));
+            self.site.world.kill(node);
+        }
+        nodes.iter().for_each(|node| self.site.world.restart(node));
+        self.site.world.run_for(4 * SECOND).await;
+    }
+
+    /// The nodes that report a failure of the archive with this text.
+    async fn reporting(&self, text: &str) -> Vec<&'static str> {
+        let is_it = |problem: &Problem| matches!(problem, Problem::ArchiveFailing { reason } if reason.contains(text));
+        let mut nodes = Vec::new();
+        for node in ALL {
+            nodes.extend(self.site.status(node).await.problems.iter().any(is_it).then_some(node));
+        }
+        nodes
+    }
+
+    async fn write_and_wait(&self) {
+        self.site.append("n3", "tea", "more").await.unwrap();
+        self.site.world.run_for(10 * SECOND).await;
+    }
+
+    /// It has no gap, and gets a new write.
+    async fn archives_to(&self, volume: &MemoryObjects) {
+        let before = self.site.nodes.on("n3", |_| async { time_of_day() }).await.unwrap();
+        self.write_and_wait().await;
+        let periods = volume.archive().history().await.unwrap().periods();
+        assert!(matches!(periods[..], [only] if only.until >= before), "{periods:?}");
+        assert_eq!(self.reporting("").await, [""; 0]);
+    }
+
+    async fn switch(&self, node: &str) -> Result<(), Error> {
+        self.site
+            .nodes
+            .on(node, |node| async move { node.host.switch_archive(5 * SECOND).await })
+            .await
+            .unwrap()
+    }
+}
+
+fn names(volume: &MemoryObjects) -> Vec<String> {
+    volume.with(|objects| objects.keys().cloned().collect())
+}
+
+const MISSING: &str = "does not have the store's archive";
+
+#[test]
+fn a_node_without_its_mount_uploads_nothing_and_reports_that_at_once() {
+    for is_held_at_3 in [false, true] {
+        in_a_world(move |world| async move {
+            let [volume, local_disk] = <[MemoryObjects; 2]>::default();
+            let store = Mounted::start(&world, &volume, is_held_at_3).await?;
+            world.lose_disk("n3");
+            store.restart(&["n3"], Some(&local_disk)).await;
+            assert_eq!(store.reporting(MISSING).await, ["n3"], "it leads nothing, and has a new disk");
+            store.restart(&ALL, Some(&local_disk)).await;
+            assert_eq!(store.reporting(MISSING).await, ALL);
+            store.write_and_wait().await;
+            assert_eq!(names(&local_disk), [""; 0]);
+
+            // The volume is mounted over it, without a restart.
+            local_disk.with(|objects| *objects = volume.with(|objects| objects.clone()));
+            store.archives_to(&local_disk).await;
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn an_operator_begins_anew_after_the_archive_is_lost() {
+    for is_held_at_3 in [false, true] {
+        in_a_world(move |world| async move {
+            let volume = MemoryObjects::default();
+            let store = Mounted::start(&world, &volume, is_held_at_3).await?;
+            volume.with(BTreeMap::clear);
+            world.run_for(16 * SECOND).await;
+            assert_eq!(store.reporting(MISSING).await, ALL);
+            for node in ["n3", "n2"] {
+                store.switch(node).await?;
+                store.archives_to(&volume).await;
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn after_a_switch_no_node_uploads_to_the_old_archive() {
+    in_a_world(|world| async move {
+        let [old, new] = <[MemoryObjects; 2]>::default();
+        let store = Mounted::start(&world, &old, false).await?;
+        store.restart(&["n2", "n3"], Some(&new)).await;
+        store.switch("n3").await?;
+        world.run_for(SECOND).await;
+        let before = names(&old);
+        store.write_and_wait().await;
+        assert_eq!((store.reporting(MISSING).await, names(&old)), (vec!["n1"], before));
+        store.restart(&["n1"], Some(&new)).await;
+        store.archives_to(&new).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_setting_that_is_lost_on_all_nodes_is_reported_until_an_operator_confirms_it() {
+    in_a_world(|world| async move {
+        let [old, new] = <[MemoryObjects; 2]>::default();
+        let store = Mounted::start(&world, &old, false).await?;
+        store.restart(&ALL, None).await;
+        assert_eq!(store.reporting("this node has none").await, ALL);
+        store.switch("n2").await?;
+        store.restart(&ALL, None).await;
+        assert_eq!(store.reporting("").await, [""; 0]);
+        store.restart(&ALL, Some(&new)).await;
+        store.archives_to(&new).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn an_upgraded_store_records_only_an_archive_that_it_has_used() {
+    in_a_world(|world| async move {
+        let [volume, local_disk] = <[MemoryObjects; 2]>::default();
+        let markers = || names(&volume).iter().filter(|name| name.starts_with("archive-")).count();
+        let store = Mounted::start(&world, &volume, true).await?;
+        assert_eq!(markers(), 0);
+        store.setup.lock().unwrap().is_held_at_3 = false;
+        store.restart(&ALL, Some(&local_disk)).await;
+        store.write_and_wait().await;
+        assert_eq!((store.site.status("n1").await.version, names(&local_disk)), (4, Vec::new()));
+        store.restart(&ALL, Some(&volume)).await;
+        store.archives_to(&volume).await;
+        assert_eq!(markers(), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_restored_store_does_not_inherit_the_record() {
+    in_a_world(|world| async move {
+        let [old, new] = <[MemoryObjects; 2]>::default();
+        let store = Mounted::start(&world, &old, false).await?;
+        ALL.iter().for_each(|node| world.lose_disk(node));
+        let (history, before) = (old.archive().history().await?, names(&old));
+        store.setup.lock().unwrap().restored_from = Some(history);
+        store.restart(&ALL, Some(&old)).await;
+        store.write_and_wait().await;
+        assert!(store.switch("n2").await.unwrap_err().to_string().contains("give each store its own"));
+        assert_eq!(names(&old), before);
+        store.restart(&ALL, Some(&new)).await;
+        store.archives_to(&new).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn an_idle_store_archives_the_present_on_request() {
+    in_a_world(|world| async move {
+        let volume = MemoryObjects::default();
+        let store = Mounted::start(&world, &volume, false).await?;
+        let now = store.site.nodes.on("n3", |_| async { time_of_day() }).await?;
+        world.run_for(SECOND).await;
+        assert!(volume.archive().history().await?.latest()? < now);
+        store.site.nodes.on("n3", |node| async move { node.host.archive_now() }).await?;
+        world.run_for(SECOND).await;
+        assert!(volume.archive().history().await?.latest()? >= now);
+        Ok(())
+    });
+}
