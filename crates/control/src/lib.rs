@@ -62,7 +62,8 @@ pub use protocol::durable_data::{
     RemoveConsumer, RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
 };
 pub use protocol::durable_past::{
-    DifferenceInfo, KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey,
+    ArchiveSwitched, DifferenceInfo, KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey,
+    SwitchArchive,
 };
 pub use protocol::durable_transactions::{
     Atomically, KeyOperation, ResolvePrepared, TransactionOutcome, TransactionPart,

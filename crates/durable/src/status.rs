@@ -171,7 +171,8 @@ pub enum Problem {
         /// Whether a forced recovery may have lost the decision. Only [an operator](crate::Durable::resolve_prepared) can free it.
         is_orphaned: bool,
     },
-    /// The archive does not get all writes, or is not pruned. The store goes on, and the node keeps trying.
+    /// The archive is not found, does not get all writes, has a damaged object, or is not merged and pruned.
+    /// The store goes on, and the node keeps trying.
     ArchiveFailing {
         /// The shard and the cause.
         reason: String,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use genserver::{GenServer, Wire};
-use shards::{ArchiveError, FactorError, Host, Recovery, SplitError};
+use shards::{Archive, FactorError, Host, Recovery, SplitError};
 
 use crate::client::address::Durable;
 use crate::client::caller::Caller;
@@ -119,9 +119,20 @@ impl Store {
     ///
     /// [`PastError`], also if the keys have more than 128 MiB.
     pub async fn read_past(&self, kind: &str, keys: Chosen<'_>, time: SystemTime) -> Result<Past, PastError> {
-        let unset =
-            || ArchiveError::Setting { reason: "this node has none: set `CLUSTERLUCK_ARCHIVE`".to_owned() };
-        past::read(&self.node, self.host.archive().ok_or_else(unset)?, (kind, keys), time).await
+        past::read(&self.node, &self.host, (kind, keys), time).await
+    }
+
+    /// Makes this node's [archive](crate::Settings::archive) that of the store, in place of one that is lost or given up. All shards
+    /// upload a full copy there, and **nodes that have another archive upload nothing**.
+    ///
+    /// Returns that archive. If this node has none, the store no longer expects one.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`], also if the archive cannot be used or has another store. It may have taken effect, and is safe to repeat.
+    pub async fn switch_archive(&self) -> Result<Option<Archive>, Error> {
+        self.host.switch_archive(self.node.system.time_allowed(None)).await?;
+        Ok(self.host.archive().cloned())
     }
 
     /// Ends the [read-only](crate::Settings::read_only) state of a restored store. **All reminders, messages and workflows that are

@@ -29,7 +29,7 @@ use self::factor::ReplicationFactor;
 pub(super) use self::factor::await_replacements;
 use self::follow::{Events, Follow};
 use self::growth::{Grow, Split};
-use self::past::{PutBack, Writable};
+use self::past::{PutBack, SwitchArchive, Writable};
 use self::transactions::{Atomically, Resolve};
 use super::call::check;
 use crate::args::Options;
@@ -115,6 +115,8 @@ enum Online {
     PutBack(PutBack),
     /// Let a store that was restored with --read-only accept changes, and run all that is due
     Writable(Writable),
+    /// Begin a new archive at the node's location, after the old one is lost or given up
+    SwitchArchive(SwitchArchive),
     /// Change the number of replicas of every shard, and wait until they are in place
     ReplicationFactor(ReplicationFactor),
     /// Give half of a shard's keys to a new shard, while it serves
@@ -174,6 +176,7 @@ impl Durable {
             Some(Online::Backup { file }) => back_up(&session, &file, format).await,
             Some(Online::PutBack(put_back)) => put_back.run(&session).await,
             Some(Online::Writable(writable)) => writable.run(&session).await,
+            Some(Online::SwitchArchive(switch)) => switch.run(&session).await,
             Some(Online::ReplicationFactor(factor)) => factor.run(&session).await,
             Some(Online::Split(split)) => split.run(&session).await,
             Some(Online::Grow(grow)) => grow.run(&session).await,

@@ -128,6 +128,27 @@ async fn an_operator_undoes_a_bad_deploy_and_restores_the_store_after_the_loss_o
 }
 
 #[tokio::test]
+async fn a_node_without_its_mount_begins_an_archive_only_on_command() {
+    let place = Place::new();
+    let [data, archive] = ["data", "archive"].map(|name| place.path().join(name).display().to_string());
+    let has_point = async || place.run(&["durable", "archive", &archive]).await.success;
+    let node = start(&place, &data, &["--archive", &archive]).await;
+    eventually("the archive has begun", async || has_point().await).await;
+    node.signal(Signal::KILL);
+    node.ended().await;
+    fs::rename(&archive, place.path().join("unmounted")).unwrap();
+
+    let node = start(&place, &data, &["--archive", &archive]).await;
+    deposit(&node, "ada", 5).await;
+    eventually("it is reported", async || node.run(&["doctor"]).await.out.contains("switch-archive")).await;
+    assert!(!Path::new(&archive).exists());
+    let switch = from_runbooks("durable switch-archive", &[]);
+    let switched = node.data(&[&switch[..], &["--yes"]].concat()).await;
+    assert_eq!(switched, json!({"switched": true, "archive": archive}));
+    eventually("the new archive has begun", async || has_point().await).await;
+}
+
+#[tokio::test]
 async fn a_mistaken_archive_is_refused_without_its_secret() {
     let place = Place::new();
     let url = "s3://key:hunter2@bucket/shop";

@@ -1,4 +1,4 @@
-//! Commands that read the durable store's archive.
+//! Commands that read or switch the durable store's archive.
 
 use serde::{Deserialize, Serialize};
 
@@ -89,4 +89,19 @@ pub struct DifferenceInfo {
 #[serde(remote = "Self")]
 pub struct MakeWritable {}
 
+/// Makes the archive in the node's settings that of the store. If the node has none, the store no longer expects one.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct SwitchArchive {}
+
+/// The reply to [`SwitchArchive`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+#[non_exhaustive]
+pub struct ArchiveSwitched {
+    /// Where the node has the archive, if it has one.
+    pub location: Option<String>,
+}
+
+growing!(SwitchArchive, ArchiveSwitched);
 growing!(ReadPastKey, PastKeyInfo, PutBackKeys, KeysPutBack, DifferenceInfo, MakeWritable);

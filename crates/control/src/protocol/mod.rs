@@ -52,7 +52,9 @@ use self::durable_data::{
     DeleteKeys, DeletePrefix, EventPage, FollowLog, KeyPage, ListDurableKeys, LogPage, QueryIndex,
     ReadCatalog, ReadRows, ReadStream, RemoveConsumer, RowPage, SkipEvent, StoreCatalog,
 };
-use self::durable_past::{KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey};
+use self::durable_past::{
+    ArchiveSwitched, KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey, SwitchArchive,
+};
 use self::durable_transactions::{Atomically, ResolvePrepared, TransactionOutcome};
 use self::failure::Failure;
 use self::forward::Pass;
@@ -198,6 +200,7 @@ commands! {
     "durable-past-key" ReadPastKey => PastKeyInfo,
     "durable-put-back" PutBackKeys => KeysPutBack,
     "durable-writable" MakeWritable => (),
+    "durable-switch-archive" SwitchArchive => ArchiveSwitched,
     "durable-atomically" Atomically => TransactionOutcome,
     "durable-resolve" ResolvePrepared => bool,
     "workflow-list" ListRuns => RunPage,

@@ -289,6 +289,7 @@ fn built_in() -> Commands {
     commands.lacks::<crate::ReadPastKey>("durable");
     commands.lacks::<crate::PutBackKeys>("durable");
     commands.lacks::<crate::MakeWritable>("durable");
+    commands.lacks::<crate::SwitchArchive>("durable");
     commands.lacks::<crate::ListRuns>("workflow");
     commands.lacks::<crate::ShowRun>("workflow");
     commands.lacks::<crate::ChangeRun>("workflow");

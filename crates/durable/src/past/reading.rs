@@ -9,7 +9,7 @@ use genserver::Tagged;
 use keyed::Key;
 use serde::de::DeserializeOwned;
 use shards::rows::Span;
-use shards::{Archive, ArchiveError, History, KeyHash, PastRows, Route};
+use shards::{Archive, ArchiveError, History, Host, KeyHash, PastRows, Route};
 use tokio::time::{Instant, sleep};
 
 use super::{Chosen, Past, PastError, PastKey, headers};
@@ -22,12 +22,15 @@ use crate::node::Node;
 
 pub(crate) async fn read(
     node: &Arc<Node>,
-    archive: &Archive,
+    host: &Host,
     (kind, chosen): (&str, Chosen<'_>),
     time: SystemTime,
 ) -> Result<Past, PastError> {
+    let unset =
+        || ArchiveError::Setting { reason: "this node has none: set `CLUSTERLUCK_ARCHIVE`".to_owned() };
+    let archive = host.archive().ok_or_else(unset)?;
     let spans = spans(kind, chosen)?;
-    let history = history_until(archive, time).await?;
+    let history = history_until(host, archive, time).await?;
     if history.store() != node.client.store(node.client.deadline(None)).await?.id {
         return Err(ArchiveError::OtherStore { location: archive.to_string(), store: history.store() }.into());
     }
@@ -56,8 +59,8 @@ pub(crate) async fn read(
     Ok(Past { time: past.time, keys })
 }
 
-/// Lists the archive. A time just after its end may be on its way there.
-async fn history_until(archive: &Archive, time: SystemTime) -> Result<History, ArchiveError> {
+/// Lists the archive. For a time just after its end, it has the shards upload, and waits for that.
+async fn history_until(host: &Host, archive: &Archive, time: SystemTime) -> Result<History, ArchiveError> {
     let began = Instant::now();
     loop {
         let history = archive.history().await?;
@@ -68,6 +71,7 @@ async fn history_until(archive: &Archive, time: SystemTime) -> Result<History, A
         if !is_on_its_way {
             return Ok(history);
         }
+        host.archive_now();
         sleep(Duration::from_secs(1).max(began.elapsed() / 8)).await;
     }
 }

@@ -1,11 +1,12 @@
-//! The operator's commands that read keys from the archive, and put them back.
+//! The operator's commands that read keys from the archive, put them back, and switch the archive.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use control::server::Commands;
 use control::{
-    DifferenceInfo, Failure, KeysPutBack, MakeWritable, PAGE_ITEMS_MAX, PastKeyInfo, PutBackKeys, ReadPastKey,
+    ArchiveSwitched, DifferenceInfo, Failure, KeysPutBack, MakeWritable, PAGE_ITEMS_MAX, PastKeyInfo,
+    PutBackKeys, ReadPastKey, SwitchArchive,
 };
 use durable::{Chosen, Difference, Error, Past, PastError, PastKey};
 use futures_util::{StreamExt, stream};
@@ -19,9 +20,17 @@ impl DurableLayer {
     pub(super) fn add_past_commands(self: &Arc<Self>, commands: &mut Commands) {
         commands.add(self, Self::read_past_key);
         commands.add(self, Self::put_back);
+        commands.add(self, Self::switch_archive);
         commands.add(self, |layer, _: MakeWritable| async move {
             layer.service.store().ok_or_else(not_open)?.make_writable().await.map_err(failure)
         });
+    }
+
+    async fn switch_archive(self: Arc<Self>, _: SwitchArchive) -> Result<ArchiveSwitched, Failure> {
+        let archive = self.service.store().ok_or_else(not_open)?.switch_archive().await.map_err(failure)?;
+        let mut switched = ArchiveSwitched::default();
+        switched.location = archive.map(|archive| archive.to_string());
+        Ok(switched)
     }
 
     async fn read_past_key(self: Arc<Self>, command: ReadPastKey) -> Result<PastKeyInfo, Failure> {

@@ -74,7 +74,7 @@ fn of_files(problem: &Problem) -> Option<Described> {
         Problem::ArchiveFailing { reason } => (
             "archive-failing",
             Severity::Fault,
-            format!("is not backed up continuously: {reason}"),
+            format!("has a fault in its continuous backup: {reason}"),
             ARCHIVE_FAILING,
         ),
         Problem::ArchiveGap { times, is_open } => {
@@ -247,6 +247,6 @@ const ORPHANED: &str = "check whether the transaction has taken effect on its ot
 const WRONG_CLOCK: &str = "check the time synchronisation of all members; reminders follow the majority, and may be late without one";
 const UNSORTED_KEYS: &str =
     "wrap the key in that type: an index is then rebuilt, and `Map::drain` moves rows to a new field";
-const ARCHIVE_FAILING: &str = "calls still work, and the node keeps trying: check the archive's address, credentials and space, and give every node the same one; CLUSTERLUCK_ARCHIVE overrides `App::archive`";
+const ARCHIVE_FAILING: &str = "calls still work, and the node keeps trying; if uploads fail, check the archive's mount, address, credentials and space, and give every node the same one; CLUSTERLUCK_ARCHIVE overrides `App::archive`";
 const OPEN_GAP: &str = "see `archive-failing` on all nodes; a first image may still be uploading, and `clusterluck durable backup` works meanwhile";
 const PAST_GAP: &str = "all later times can be restored: `clusterluck durable archive` lists them; this ends when the gap is older than `keep`";

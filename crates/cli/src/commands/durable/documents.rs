@@ -283,6 +283,13 @@ document! {
     /// durable writable
     struct Writable { writable: bool as [true] }
 
+    /// durable switch-archive
+    struct ArchiveSwitched {
+        switched: bool as [true],
+        /// Where the queried node has it; null: the store has no archive now.
+        archive: Option<String>,
+    }
+
     /// durable recover
     struct Recovery { recovered: bool, lost: Vec<Lost> }
 

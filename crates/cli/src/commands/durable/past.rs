@@ -1,4 +1,4 @@
-//! `durable get --at`, `durable put-back` and `durable writable`.
+//! `durable get --at`, `durable put-back`, `durable switch-archive` and `durable writable`.
 
 use std::time::Duration;
 
@@ -34,6 +34,13 @@ pub(super) struct PutBack {
 
 #[derive(Debug, Args)]
 pub(super) struct Writable {
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct SwitchArchive {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -80,6 +87,25 @@ impl PutBack {
             (report.differences, report.has_more) = (Vec::new(), false);
         }
         answer(&report, false)
+    }
+}
+
+impl SwitchArchive {
+    pub(super) async fn run(self, session: &Session) -> Result<Answer> {
+        if !self.yes {
+            confirm(
+                "the store gives up its archive for the one in this node's settings, or for none; if a volume is only not mounted, mount it instead",
+            )?;
+        }
+        let archive = ask(session, control::SwitchArchive {}).await?.location;
+        let text = match &archive {
+            Some(location) => format!(
+                "the store archives to {}; `clusterluck doctor` names the nodes that do not find it\n",
+                printable(location)
+            ),
+            None => "the store has no archive\n".to_owned(),
+        };
+        Ok(Answer::new(documents::ArchiveSwitched { switched: true, archive }, text))
     }
 }
 
