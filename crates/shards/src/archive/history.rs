@@ -1,24 +1,32 @@
-//! Which points an archive can restore, and which of its objects are no longer needed.
+//! Which points an archive can restore, and from which generation of each shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::group::{Chain, Group};
-use super::layout::{GroupId, Mark, Object};
+use super::layout::{GroupId, Label, Mark, Object};
+use super::listing::Listing;
+use super::replay::Unread;
+use super::timeline::{Ahead, SPREAD_MAX_MS};
 use super::{Archive, ArchiveError, REQUESTS_AT_ONCE};
-use crate::format::{Route, ShardId, StoreInfo};
+use crate::format::{RECOVERED_GENERATION, Route, ShardId, StoreInfo};
 
 /// What an archive had when it was listed, from [`Archive::history`].
+///
+/// Its points can be read until the store prunes them, also after it has merged their segments.
 #[derive(Clone)]
 pub struct History {
     pub(super) archive: Archive,
     pub(super) store: StoreInfo,
-    pub(super) groups: BTreeMap<GroupId, Listed>,
-    /// The marks whose stamps were ahead of the time of day.
-    ahead: Vec<Mark>,
+    pub(super) groups: BTreeMap<GroupId, Arc<Group>>,
+    /// The objects that a reader has found damaged or missing.
+    pub(super) unreadable: BTreeMap<GroupId, BTreeSet<Object>>,
+    /// Of some marks whose stamps were ahead of the time of day. [`around`](Self::around) adds those that decide one time.
+    labels: Vec<Label>,
 }
 
 /// A time in which the store can be restored to any millisecond.
@@ -29,13 +37,6 @@ pub struct Period {
     pub from: SystemTime,
     /// The last point.
     pub until: SystemTime,
-}
-
-#[derive(Clone)]
-pub(super) struct Listed {
-    pub(super) objects: Group,
-    chains: Vec<Chain>,
-    depths: BTreeMap<u8, u64>,
 }
 
 /// One shard at a stamp.
@@ -53,33 +54,64 @@ impl Archive {
     ///
     /// [`ArchiveError`], if the archive cannot be listed or has not exactly one store.
     pub async fn history(&self) -> Result<History, ArchiveError> {
+        self.patient().list_history().await
+    }
+
+    async fn list_history(&self) -> Result<History, ArchiveError> {
         let names = self.list_top().await?;
         let store =
             self.identify(&names)?.ok_or_else(|| ArchiveError::Empty { location: self.to_string() })?;
         let ids = names.iter().filter_map(|name| GroupId::parse(name)).filter(|id| id.store == store.id);
-        let list = async |id: GroupId| Ok((id, Listed::new(self.list(id).await?)));
-        let listings = Vec::from_iter(ids.map(list));
-        let groups: Result<_, ArchiveError> =
-            stream::iter(listings).buffered(REQUESTS_AT_ONCE).try_collect().await;
-        Ok(History::new(self.clone(), store, groups?))
-    }
-}
-
-impl Listed {
-    fn new(objects: Group) -> Self {
-        Self { chains: objects.chains(), depths: objects.depths(), objects }
+        let mut ids = BTreeSet::from_iter(ids);
+        let list = |id| async move {
+            let mut listing = Listing::new(self, id);
+            let group = self.summarize(&mut listing, &BTreeSet::new()).await?;
+            Ok::<_, ArchiveError>((id, Arc::new(group), listing.page_max))
+        };
+        let mut groups = BTreeMap::new();
+        let mut at_once = 1;
+        while !ids.is_empty() {
+            let next = Vec::from_iter(std::iter::from_fn(|| ids.pop_first()).take(at_once));
+            let listed: Vec<_> = stream::iter(next).map(list).buffered(at_once).boxed().try_collect().await?;
+            // A place without pages gives all names of a folder at once.
+            let page_max = listed.iter().map(|(_, _, page_max)| *page_max).fold(1, usize::max);
+            at_once = (NAMES_MAX / page_max).clamp(1, 2 * REQUESTS_AT_ONCE);
+            groups.extend(listed.into_iter().map(|(id, group, _)| (id, group)));
+        }
+        Ok(History::new(self.clone(), store, groups))
     }
 }
 
 impl History {
-    fn new(archive: Archive, store: StoreInfo, groups: BTreeMap<GroupId, Listed>) -> Self {
-        let marks = || groups.values().flat_map(|group| group.objects.marks()).filter(|mark| mark.stamp > 0);
-        let [oldest, newest] = [marks().min_by_key(|mark| mark.stamp), marks().max_by_key(|mark| mark.stamp)];
-        let [oldest_ms, newest_ms] = [oldest, newest].map(|mark| mark.map_or(0, Mark::time_ms));
+    fn new(archive: Archive, store: StoreInfo, groups: BTreeMap<GroupId, Arc<Group>>) -> Self {
+        let mut labels = Vec::new();
+        for group in groups.values() {
+            let marks = group.timeline.ahead().flat_map(|ahead| [ahead.first, ahead.last]);
+            labels.extend(marks.chain(group.edges()).filter_map(Mark::label));
+        }
+        let mut history = Self { archive, store, groups, unreadable: BTreeMap::new(), labels: Vec::new() };
+        history.add_labels(labels);
+        history
+    }
+
+    fn add_labels(&mut self, labels: impl IntoIterator<Item = Label>) {
+        let oldest = self.groups.values().filter_map(|group| group.oldest).min_by_key(|mark| mark.stamp);
+        let [oldest_ms, newest_ms] = [oldest, self.newest()].map(|mark| mark.map_or(0, Mark::time_ms));
         // A clock that was far behind for a while would move every earlier time to after that.
-        let is_credible = |mark: &Mark| mark.time_ms() >= oldest_ms || oldest_ms > newest_ms;
-        let ahead = marks().filter(|mark| mark.ahead_ms > 0).filter(is_credible).collect();
-        Self { archive, store, groups, ahead }
+        let is_credible = |label: &Label| label.time_ms >= oldest_ms || oldest_ms > newest_ms;
+        self.labels.extend(labels.into_iter().filter(is_credible));
+    }
+
+    fn newest(&self) -> Option<Mark> {
+        self.groups.values().filter_map(|group| group.newest).max_by_key(|mark| mark.stamp)
+    }
+
+    pub(crate) fn groups(&self) -> Vec<GroupId> {
+        self.groups.keys().copied().collect()
+    }
+
+    pub(crate) fn segments(&self) -> u64 {
+        self.groups.values().map(|group| group.timeline.segments).sum()
     }
 
     /// The id of its store.
@@ -106,13 +138,13 @@ impl History {
     }
 
     /// The first and last stamp of each period.
-    fn spans(&self) -> Vec<(u64, u64)> {
+    pub(super) fn spans(&self) -> Vec<(u64, u64)> {
         let mut edges = BTreeSet::new();
         for group in self.groups.values() {
             edges.extend(group.depths.values());
             // Of the images of one run, only that which was finished first adds a stamp. It may not be the one that began first.
-            for run in group.chains.chunk_by(|one, next| one.end == next.end) {
-                edges.extend(run.iter().map(|chain| chain.image.last.stamp).min());
+            for run in group.chains().chunk_by(|one, next| one.end == next.end) {
+                edges.extend(run.iter().map(|chain| chain.from).min());
                 edges.insert(run[0].end.stamp + 1);
             }
         }
@@ -129,31 +161,102 @@ impl History {
 
     /// Every shard that the store had at a stamp. `None` unless all of them have archived it.
     pub(super) fn sources(&self, stamp: u64) -> Option<Vec<Source>> {
-        let (mut sources, mut shards) = (Vec::new(), Vec::from_iter(0..self.store.shards));
-        while let Some(shard) = shards.pop() {
-            let source = self.source(shard, stamp)?;
-            shards.extend(
-                (self.store.birth(shard).depth..source.route.depth).map(|depth| shard + (1 << depth)),
-            );
+        let mut sources = Vec::new();
+        let mut shards = Vec::from_iter((0..self.store.shards).map(|shard| (shard, None)));
+        while let Some((shard, parent)) = shards.pop() {
+            let source = self.source(shard, parent, stamp)?;
+            let splits = self.store.birth(shard).depth..source.route.depth;
+            shards.extend(splits.map(|depth| (shard + (1 << depth), Some(source.group))));
             sources.push(source);
         }
-        Some(sources)
+        (!self.straddles_recovery(&sources)).then_some(sources)
     }
 
-    /// The newest image of the newest generation that covers the stamp.
-    fn source(&self, shard: ShardId, stamp: u64) -> Option<Source> {
-        self.generations(shard).rev().find_map(|(&group, listed)| {
-            let chain = *listed.chains.iter().rfind(|chain| chain.covers(stamp))?;
+    /// The newest image of the newest generation that covers the stamp, and belongs to that of its parent.
+    fn source(&self, shard: ShardId, parent: Option<GroupId>, stamp: u64) -> Option<Source> {
+        let own = |(id, _): &(GroupId, &Group)| parent.is_none_or(|parent| self.is_child_of(*id, parent));
+        self.generations(shard).rev().filter(own).find_map(|(id, group)| {
+            let chain = *group.chains().iter().rfind(|chain| chain.covers(stamp))?;
             let mut route = self.store.birth(shard);
-            let reached = listed.depths.iter().rfind(|(_, since)| **since <= stamp);
+            let reached = group.depths.iter().rfind(|(_, since)| **since <= stamp);
             route.depth = reached.map_or(route.depth, |(depth, _)| route.depth.max(*depth));
-            Some(Source { group, route, chain })
+            Some(Source { group: id, route, chain })
         })
     }
 
-    fn generations(&self, shard: ShardId) -> impl DoubleEndedIterator<Item = (&GroupId, &Listed)> {
+    /// A recovery may undo a split. The earlier child is then not that of the recovered parent, nor a later one that of the earlier parent.
+    fn is_child_of(&self, child: GroupId, parent: GroupId) -> bool {
+        let birth = self.store.birth(child.shard).depth;
+        let mut whole = self.generations(parent.shard).filter(|(_, group)| group.was_below(birth));
+        !whole.any(|(id, _)| match id == parent {
+            true => id.generation > child.generation,
+            false => (parent.generation..child.generation).contains(&id.generation),
+        })
+    }
+
+    /// Whether one source is from before a recovery and another from after it. Stamps that only the lost nodes knew are given out again.
+    fn straddles_recovery(&self, sources: &[Source]) -> bool {
+        let generations = BTreeSet::from_iter(sources.iter().map(|source| source.group.generation));
+        generations.range(RECOVERED_GENERATION..).any(|&generation| {
+            let mut earlier = sources.iter().filter(|source| source.group.generation < generation);
+            earlier.any(|source| self.groups.contains_key(&GroupId { generation, ..source.group }))
+        })
+    }
+
+    pub(super) fn generations(&self, shard: ShardId) -> impl DoubleEndedIterator<Item = (GroupId, &Group)> {
         let id = |generation| GroupId { store: self.store.id, shard, generation };
-        self.groups.range(id(0)..=id(u64::MAX))
+        self.groups.range(id(0)..=id(u64::MAX)).map(|(id, group)| (*id, &**group))
+    }
+
+    /// With all labels near a time. It makes no request unless stamps were ahead then.
+    pub(super) async fn around(&self, time: Option<SystemTime>) -> Result<Self, ArchiveError> {
+        let mut history = self.clone();
+        let Some(time_ms) = time.map(milliseconds) else { return Ok(history) };
+        for (&id, group) in &self.groups {
+            let near = Vec::from_iter(group.timeline.ahead().filter(|ahead| ahead.surrounds(time_ms)));
+            for ahead in near {
+                history.add_labels(self.read_labels(id, ahead, time_ms).await?);
+            }
+        }
+        Ok(history)
+    }
+
+    async fn read_labels(
+        &self,
+        group: GroupId,
+        ahead: Ahead,
+        time_ms: u64,
+    ) -> Result<Vec<Label>, ArchiveError> {
+        let before = ahead.first.index.saturating_sub(1);
+        let mut listing = Listing::after(&self.archive, group, before);
+        let mut labels = Vec::new();
+        let mut missing = BTreeSet::new();
+        // The entries up to this one have been seen. Some parts of a merged segment may precede it.
+        let mut index = before;
+        while index < ahead.last.index
+            && let Some(segment) = listing.next_segment().await?
+        {
+            if segment.first > ahead.last.index || missing.contains(&segment) {
+                continue;
+            }
+            labels.extend(segment.last.label());
+            if segment.first <= index + 1 {
+                index = segment.last.index;
+            }
+            if Ahead::of(segment).is_some_and(|ahead| ahead.surrounds(time_ms)) {
+                match self.archive.read_labelled(group, segment).await? {
+                    Ok((_, inner)) => labels.extend(inner),
+                    Err(Unread::Missing) => {
+                        missing.insert(segment);
+                        index = before;
+                        listing = Listing::after(&self.archive, group, before);
+                    }
+                    // The result has the time of the point that is read instead.
+                    Err(Unread::Damaged) => {}
+                }
+            }
+        }
+        Ok(labels)
     }
 
     /// The stamp for a time, or for the latest point.
@@ -173,13 +276,20 @@ impl History {
     fn latest_stamp(&self) -> Result<u64, ArchiveError> {
         let (_, stamp) = self.spans().pop().ok_or(ArchiveError::OutOfRange { nearest: None })?;
         let is_cut_short = |Source { group, chain, .. }: &Source| {
-            chain.end.stamp == stamp && self.groups[group].objects.continues_after(chain.end)
+            chain.end.stamp == stamp && self.groups[group].continues_after(chain.end)
         };
-        let has_gap = self.sources(stamp).iter().flatten().any(is_cut_short);
-        let newest =
-            self.groups.values().flat_map(|group| group.objects.marks()).map(|mark| mark.stamp).max();
+        let sources = self.sources(stamp).unwrap_or_default();
+        // The nodes that a recovery has given up may have had later stamps than the store has now.
+        let successors = sources.iter().filter_map(|source| {
+            let later = self.generations(source.group.shard).filter(|(id, _)| *id > source.group);
+            later.filter_map(|(_, group)| group.chains().last()).rfind(|chain| chain.end.depth.is_some())
+        });
+        if let Some(end) = successors.map(|chain| chain.end.stamp).filter(|end| *end < stamp).min() {
+            return Err(ArchiveError::Incomplete { nearest: self.nearest(end).expect("it has a point") });
+        }
+        let newest = self.time_of(self.newest().map_or(stamp, |mark| mark.stamp));
         let nearest = self.time_of(stamp);
-        match has_gap || self.time_of(newest.unwrap_or(stamp)) > nearest + SPREAD_MAX {
+        match sources.iter().any(is_cut_short) || newest > nearest + Duration::from_millis(SPREAD_MAX_MS) {
             true => Err(ArchiveError::Incomplete { nearest }),
             false => Ok(stamp),
         }
@@ -192,87 +302,28 @@ impl History {
     }
 
     /// Stamps never go back. After a clock was far ahead they therefore stay ahead, and only their marks have the time of day.
-    fn stamp_at(&self, time_ms: u64) -> u64 {
-        let earlier = self.ahead.iter().filter(|mark| mark.time_ms() <= time_ms);
-        earlier.map(|mark| mark.stamp).fold(time_ms.saturating_mul(1_000).saturating_add(999), u64::max)
+    pub(super) fn stamp_at(&self, time_ms: u64) -> u64 {
+        let earlier = self.labels.iter().filter(|label| label.time_ms <= time_ms);
+        earlier.map(|label| label.stamp).fold(time_ms.saturating_mul(1_000).saturating_add(999), u64::max)
     }
 
     pub(super) fn time_of(&self, stamp: u64) -> SystemTime {
-        let later = self.ahead.iter().filter(|mark| mark.stamp >= stamp);
-        time_at(later.map(|mark| mark.time_ms()).fold(stamp / 1_000, u64::min))
+        let later = self.labels.iter().filter(|label| label.stamp >= stamp);
+        time_at(later.map(|label| label.time_ms).fold(stamp / 1_000, u64::min))
     }
 
-    /// Treats an object as missing.
-    pub(super) fn forget(&mut self, group: GroupId, object: Object) {
-        if let Some(listed) = self.groups.get_mut(&group) {
-            let mut objects = std::mem::take(&mut listed.objects);
-            objects.remove(object);
-            *listed = Listed::new(objects);
-        }
-    }
-
-    /// The latest time after which the archive has `keep` of history. Time without uploads hardly counts, so neither an outage nor a
-    /// clock that leaps ahead uses that up.
-    pub(crate) fn kept_since_ms(&self, keep: Duration) -> u64 {
-        let mut marks = Vec::from_iter(self.generations(0).flat_map(|(_, group)| group.objects.marks()));
-        marks.sort_by_key(|mark| std::cmp::Reverse(mark.stamp));
-        let mut kept = Duration::ZERO;
-        for (newer, older) in marks.iter().zip(marks.iter().skip(1)) {
-            kept += Duration::from_millis(newer.time_ms().saturating_sub(older.time_ms())).min(SPREAD_MAX);
-            if kept >= keep {
-                return older.time_ms();
-            }
-        }
-        0
-    }
-
-    /// Deletes the objects that no point from `horizon_ms` on needs. It first reads those that replace them.
-    pub(crate) async fn prune(&mut self, horizon_ms: u64) -> Result<(), ArchiveError> {
-        // Only a point that can be restored replaces older objects. So the last one stays, however long uploads have failed.
-        let horizon = self.stamp_at(horizon_ms);
-        let point =
-            self.spans().into_iter().rfind(|(from, _)| *from <= horizon).map(|(_, until)| until.min(horizon));
-        let sources = point.and_then(|point| self.sources(point)).unwrap_or_default();
-        let obsolete = self.obsolete(&sources);
-        for source in &sources {
-            if obsolete.iter().any(|(group, _)| group.shard == source.group.shard) {
-                self.check_image(source).await?;
-            }
-        }
-        let archive = &self.archive;
-        let delete = async |(group, object): (GroupId, Object)| archive.delete(&group.name(object)).await;
-        let deletions = stream::iter(obsolete.clone()).map(delete).buffered(REQUESTS_AT_ONCE);
-        deletions.boxed().try_collect::<()>().await?;
-        for (group, object) in obsolete {
-            netkernel::host::reached("an object of the archive is pruned");
-            self.groups.entry(group).and_modify(|listed| listed.objects.remove(object));
-        }
-        self.groups
-            .values_mut()
-            .for_each(|listed| *listed = Listed::new(std::mem::take(&mut listed.objects)));
+    /// Lists a group again, and treats these objects as missing.
+    pub(super) async fn list_without(
+        &mut self,
+        id: GroupId,
+        objects: impl IntoIterator<Item = Object>,
+    ) -> Result<(), ArchiveError> {
+        let unreadable = self.unreadable.entry(id).or_default();
+        unreadable.extend(objects);
+        let group = self.archive.summarize(&mut Listing::new(&self.archive, id), unreadable).await?;
+        self.add_labels(group.edges().filter_map(Mark::label));
+        self.groups.insert(id, Arc::new(group));
         Ok(())
-    }
-
-    /// What these sources replace, and the children of abandoned splits.
-    fn obsolete(&self, sources: &[Source]) -> Vec<(GroupId, Object)> {
-        let mut obsolete = Vec::new();
-        for (&id, Listed { objects, depths, .. }) in &self.groups {
-            let is_abandoned = depths.is_empty()
-                && self.generations(id.shard).any(|(other, _)| other.generation > id.generation);
-            match sources.iter().find(|source| source.group.shard == id.shard) {
-                Some(Source { group, chain, .. }) if *group == id => {
-                    obsolete.extend(objects.replaced_by(chain.image).map(|object| (id, object)));
-                }
-                source
-                    if is_abandoned
-                        || source.is_some_and(|source| source.group.generation > id.generation) =>
-                {
-                    obsolete.extend(objects.objects().map(|object| (id, object)));
-                }
-                _ => {}
-            }
-        }
-        obsolete
     }
 }
 
@@ -291,7 +342,7 @@ fn milliseconds(time: SystemTime) -> u64 {
     u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Idle shards upload once a minute, each at its own moment.
-const SPREAD_MAX: Duration = Duration::from_secs(150);
+/// The names that the listings of all groups hold at once: about 10 MiB.
+const NAMES_MAX: usize = 100_000;
 /// The last second of the year 9999.
 const LAST_MS: u64 = 253_402_300_799_000;

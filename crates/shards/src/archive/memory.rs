@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::ops::Bound;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::{BoxFuture, host};
+use netkernel::BoxFuture;
+use netkernel::host::{self, Limit};
 
-use super::{Archive, Objects};
+use super::layout::is_sound;
+use super::{Archive, ObjectPage, Objects};
 use crate::sync::locked;
 
 /// Objects in memory, with the faults of an object store. Clones share them. It needs the feature `sim`.
@@ -76,11 +79,15 @@ impl MemoryObjects {
 impl Objects for MemoryObjects {
     /// # Panics
     ///
-    /// If it would overwrite an object with other bytes.
+    /// If it would overwrite an object with other bytes, unless that repairs it.
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, io::Result<()>> {
         self.request(move |objects| {
             let replaced = objects.insert(name.to_owned(), bytes.clone());
-            assert!(replaced.is_none_or(|replaced| replaced == bytes), "{name} is overwritten");
+            let repairs = |replaced: &Bytes| is_sound(name, &bytes) && !is_sound(name, replaced);
+            assert!(
+                replaced.is_none_or(|replaced| replaced == bytes || repairs(&replaced)),
+                "{name} is overwritten"
+            );
             Ok(())
         })
     }
@@ -110,4 +117,31 @@ impl Objects for MemoryObjects {
             Ok(())
         })
     }
+
+    fn list_page<'a>(&'a self, folder: &'a str, after: &'a str) -> BoxFuture<'a, io::Result<ObjectPage>> {
+        self.request(move |objects| {
+            let rest = objects.range((Bound::Excluded(format!("{folder}/{after}")), Bound::Unbounded));
+            let mut rest = rest.map_while(|(name, _)| name.strip_prefix(folder)?.strip_prefix('/'));
+            let files = rest.by_ref().take(PAGE_NAMES.get()).map(str::to_owned).collect();
+            Ok(ObjectPage { files, has_more: rest.next().is_some() })
+        })
+    }
+
+    /// It takes two requests, so a listing or a failure may come between them.
+    fn delete_all<'a>(&'a self, names: &'a [String]) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move {
+            for half in 0..2 {
+                let delete = move |objects: &mut BTreeMap<String, Bytes>| {
+                    for name in names.iter().skip(half).step_by(2) {
+                        objects.remove(name);
+                    }
+                    Ok(())
+                };
+                self.request(delete).await?;
+            }
+            Ok(())
+        })
+    }
 }
+
+const PAGE_NAMES: Limit = Limit::new("names of a page of an archive in memory", 1_000, 16);

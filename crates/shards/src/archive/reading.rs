@@ -1,16 +1,17 @@
-//! Reading an archive's objects: to restore a store, to verify them, or to find the rows of a few keys.
+//! Reading an archive's objects: to restore a store, or to find the rows of a few keys.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use futures_util::stream::{self, BoxStream, StreamExt};
 use netkernel::NodeId;
 
-use super::history::{History, Period, Source};
-use super::layout::{GroupId, Logged, Object, unseal};
-use super::{ArchiveError, REQUESTS_AT_ONCE};
+use super::ArchiveError;
+use super::group::Chain;
+use super::history::History;
+use super::layout::Object;
+use super::replay::{NODE_BYTES, RESTORE_BYTES, ReadFailure, Replay};
 use crate::disk::{Layer, NewFiles, NotFounded};
 use crate::error::OpenError;
 use crate::format::rows::{self, Counters, Span, Write};
@@ -41,18 +42,6 @@ pub struct Restored {
     pub copies: u8,
 }
 
-/// What [`History::verify`] has found.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Verified {
-    /// How many objects were read.
-    pub objects: u64,
-    /// The names of those that fail their checksum.
-    pub damaged: Vec<String>,
-    /// What can be restored without them.
-    pub periods: Vec<Period>,
-}
-
 /// Some rows of a store at one point, from [`History::rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -62,21 +51,6 @@ pub struct PastRows {
     /// The rows of each shard. They may include some that it had given away in a split.
     pub shards: BTreeMap<Route, BTreeMap<Bytes, Bytes>>,
 }
-
-/// Why one attempt to read a point has failed.
-enum ReadFailure {
-    Damaged(GroupId, Object),
-    Final(ArchiveError),
-}
-
-impl<E: Into<ArchiveError>> From<E> for ReadFailure {
-    fn from(error: E) -> Self {
-        Self::Final(error.into())
-    }
-}
-
-/// The writes of one object, and the size that its name accounts for.
-type Batch = (Vec<Write>, u64);
 
 impl History {
     /// Founds a new store as this one was at a time, or at the latest point, in the data directory of a node that is not running.
@@ -95,11 +69,12 @@ impl History {
         mut progress: impl FnMut(Transfer) + Send,
     ) -> Result<Restored, ArchiveError> {
         settings.check()?;
-        let (stamp, mut history) = (self.find(time)?, self.clone());
+        let mut history = self.around(time).await?;
+        let stamp = history.find(time)?;
         loop {
             match history.restore_once(stamp, (data_dir, node), settings, &mut progress).await {
                 Ok(restored) => return Ok(restored),
-                Err(failure) => history.skip_damaged(failure, stamp)?,
+                Err(failure) => history.skip_damaged(failure, stamp).await?,
             }
         }
     }
@@ -123,14 +98,17 @@ impl History {
                 Err(NotFounded::Exists(folder)) => return Err(ArchiveError::Exists { folder }.into()),
                 Err(NotFounded::Open(error) | NotFounded::Rows(error)) => return Err(error.into()),
             };
-        let bytes_total = sources.iter().map(|source| self.bytes(source, stamp)).fold(0, u64::saturating_add);
+        let mut replays = Vec::new();
+        for &source in &sources {
+            let parts = Vec::from_iter(0..source.chain.image.parts);
+            replays.push(Replay::begin(self, (source, stamp), parts, RESTORE_BYTES).await?);
+        }
+        let bytes_total = replays.iter().map(|replay| replay.bytes_total).fold(0, u64::saturating_add);
         let (mut transfer, mut keys, mut factor) = (Transfer { bytes: 0, bytes_total }, 0, None);
         let mut version = FIRST_VERSION;
-        for source in &sources {
+        for (source, mut replay) in sources.iter().zip(replays) {
             let (shard, mut own) = (source.route.shard, Layer::new());
-            let mut batches = self.replay(source, stamp, Vec::from_iter(0..source.chain.image.parts));
-            while let Some(batch) = batches.next().await {
-                let (mut writes, bytes) = batch?;
+            while let Some((mut writes, bytes)) = replay.next().await? {
                 own.extend(writes.extract_if(.., |(row, _)| OWN_ROWS.contains(row)));
                 files = write(files, shard, writes).await?;
                 transfer.bytes = bytes_total.min(transfer.bytes.saturating_add(bytes));
@@ -166,11 +144,12 @@ impl History {
         time: SystemTime,
         spans: &(dyn Fn(Route) -> Vec<Span> + Sync),
     ) -> Result<PastRows, ArchiveError> {
-        let (stamp, mut history) = (self.find(Some(time))?, self.clone());
+        let mut history = self.around(Some(time)).await?;
+        let stamp = history.find(Some(time))?;
         loop {
             match history.rows_once(stamp, spans).await {
-                Ok(shards) => return Ok(PastRows { time: self.time_of(stamp), shards }),
-                Err(failure) => history.skip_damaged(failure, stamp)?,
+                Ok(shards) => return Ok(PastRows { time: history.time_of(stamp), shards }),
+                Err(failure) => history.skip_damaged(failure, stamp).await?,
             }
         }
     }
@@ -184,10 +163,11 @@ impl History {
         for source in self.sources(stamp).expect("the stamp can be restored") {
             let (wanted, mut found) = (Wanted::new(spans(source.route)), BTreeMap::<Bytes, Bytes>::new());
             if !wanted.0.is_empty() {
-                let firsts = self.read(source.group, Object::Image(source.chain.image)).await?;
-                let mut batches = self.replay(&source, stamp, wanted.parts(firsts));
-                while let Some(batch) = batches.next().await {
-                    for (row, value) in batch?.0.into_iter().filter(|(row, _)| wanted.has(row)) {
+                let firsts = self.archive.require(source.group, Object::Image(source.chain.image)).await?;
+                let mut replay =
+                    Replay::begin(self, (source, stamp), wanted.parts(firsts), NODE_BYTES).await?;
+                while let Some((writes, _)) = replay.next().await? {
+                    for (row, value) in writes.into_iter().filter(|(row, _)| wanted.has(row)) {
                         bytes -= found.remove(&row).map_or(0, |old| ROW_BYTES + row.len() + old.len());
                         if let Some(value) = value {
                             bytes += ROW_BYTES + row.len() + value.len();
@@ -204,126 +184,26 @@ impl History {
         Ok(shards)
     }
 
-    /// Reads every object, and checks it against its name and checksum.
-    ///
-    /// # Errors
-    ///
-    /// [`ArchiveError::Unusable`]
-    pub async fn verify(&self, mut progress: impl FnMut(Transfer) + Send) -> Result<Verified, ArchiveError> {
-        let listed =
-            self.groups.iter().flat_map(|(id, group)| group.objects.objects().map(|object| (*id, object)));
-        let objects = Vec::from_iter(listed);
-        let size = |object| match object {
-            Object::Segment(segment) => segment.bytes,
-            Object::Image(image) => image.bytes,
-            Object::Part(_) => 0,
-        };
-        let bytes_total = objects.iter().map(|(_, object)| size(*object)).fold(0, u64::saturating_add);
-        let read = async |(group, object): (GroupId, Object)| {
-            let name = group.name(object);
-            let content = self.archive.get(&name).await?;
-            let is_damaged = content.as_ref().is_some_and(|content| unseal::<()>(&name, content).is_none());
-            Ok::<_, ArchiveError>((group, object, content.map(|content| content.len() as u64), is_damaged))
-        };
-        let (mut sound, mut bytes) = (self.clone(), 0);
-        let mut verified = Verified { objects: 0, damaged: Vec::new(), periods: Vec::new() };
-        let mut reads = stream::iter(objects).map(read).buffered(REQUESTS_AT_ONCE).boxed();
-        while let Some(outcome) = reads.next().await {
-            let (group, object, size, is_damaged) = outcome?;
-            // The store may have pruned one that has vanished.
-            if is_damaged || size.is_none() {
-                sound.forget(group, object);
-            }
-            verified.objects += u64::from(size.is_some());
-            verified.damaged.extend(is_damaged.then(|| group.name(object)));
-            bytes += size.unwrap_or(0);
-            progress(Transfer { bytes: bytes.min(bytes_total), bytes_total });
-        }
-        Ok(Verified { periods: sound.periods(), ..verified })
-    }
-
-    /// Reads a shard's image, and the entries that make it exact.
-    pub(super) async fn check_image(&self, source: &Source) -> Result<(), ArchiveError> {
-        let image = source.chain.image;
-        let mut batches = self.replay(source, image.last.stamp, Vec::from_iter(0..image.parts));
-        while let Some(batch) = batches.next().await {
-            match batch {
-                Ok(_) => {}
-                Err(ReadFailure::Final(error)) => return Err(error),
-                Err(ReadFailure::Damaged(group, object)) => {
-                    let mut sound = self.clone();
-                    sound.forget(group, object);
-                    return Err(ArchiveError::Damaged {
-                        object: group.name(object),
-                        nearest: sound.nearest(image.last.stamp),
-                    });
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Succeeds if another image or segment can stand in for a damaged object.
-    fn skip_damaged(&mut self, failure: ReadFailure, stamp: u64) -> Result<(), ArchiveError> {
-        let (group, object) = match failure {
-            ReadFailure::Damaged(group, object) => (group, object),
+    /// Succeeds if another image or segment of the same generation can stand in for a damaged object.
+    async fn skip_damaged(&mut self, failure: ReadFailure, stamp: u64) -> Result<(), ArchiveError> {
+        let (group, unreadable, object) = match failure {
+            ReadFailure::Object(group, object, _) => (group, Some(object), group.name(object)),
+            ReadFailure::Entry(group, index) => (group, None, group.pattern_of_segment(index)),
             ReadFailure::Final(error) => return Err(error),
         };
-        self.forget(group, object);
-        let object = group.name(object);
-        if self.sources(stamp).is_none() {
+        let chain = |history: &Self| {
+            let sources = history.sources(stamp)?;
+            sources.iter().find(|source| source.group == group).map(|source| source.chain)
+        };
+        let failed = chain(self).expect("it was being read");
+        self.list_without(group, unreadable).await?;
+        let differs =
+            |chain: Chain| unreadable.is_some() || chain.image != failed.image || chain.end < failed.end;
+        if !chain(self).is_some_and(differs) {
             return Err(ArchiveError::Damaged { object, nearest: self.nearest(stamp) });
         }
         tracing::warn!(object, "an object of the archive is damaged or missing; reading others in its place");
         Ok(())
-    }
-
-    fn bytes(&self, Source { group, chain, .. }: &Source, stamp: u64) -> u64 {
-        let segments = self.groups[group].objects.segments_after(chain.image, stamp);
-        segments.iter().map(|segment| segment.bytes).fold(chain.image.bytes, u64::saturating_add)
-    }
-
-    /// The writes that give a shard's rows at a stamp: these parts of its image, and then its entries.
-    fn replay(
-        &self,
-        source: &Source,
-        stamp: u64,
-        parts: Vec<u64>,
-    ) -> BoxStream<'_, Result<Batch, ReadFailure>> {
-        let (group, image) = (source.group, source.chain.image);
-        let part = async move |number| {
-            let rows: Vec<(Bytes, Bytes)> = self.read(group, Object::Part(image.part(number))).await?;
-            let writes = Vec::from_iter(rows.into_iter().map(|(row, value)| (row, Some(value))));
-            let bytes = rows::size(&writes) as u64;
-            Ok((writes, bytes))
-        };
-        let parts = stream::iter(parts).map(move |number| async move { part(number).await });
-        let mut applied = image.base;
-        let segments =
-            stream::iter(self.groups[&group].objects.segments_after(image, stamp)).map(move |segment| {
-                let (object, applied) =
-                    (Object::Segment(segment), std::mem::replace(&mut applied, segment.last.index));
-                async move {
-                    let (entries, mut writes) = (self.read::<Vec<Logged>>(group, object).await?, Vec::new());
-                    for entry in entries.iter().filter(|entry| entry.index > applied && entry.stamp <= stamp)
-                    {
-                        let decoded = postcard::from_bytes::<Vec<Write>>(&entry.writes);
-                        writes.extend(decoded.map_err(|_| ReadFailure::Damaged(group, object))?);
-                    }
-                    Ok((writes, segment.bytes))
-                }
-            });
-        parts.buffered(REQUESTS_AT_ONCE).chain(segments.buffered(REQUESTS_AT_ONCE)).boxed()
-    }
-
-    async fn read<T: serde::de::DeserializeOwned>(
-        &self,
-        group: GroupId,
-        object: Object,
-    ) -> Result<T, ReadFailure> {
-        let name = group.name(object);
-        let content = self.archive.get(&name).await?;
-        content.and_then(|content| unseal(&name, &content)).ok_or(ReadFailure::Damaged(group, object))
     }
 }
 
@@ -371,8 +251,17 @@ fn decoded<T: serde::de::DeserializeOwned>(rows: &Layer, row: &Bytes) -> Option<
 }
 
 /// The rows that a new store does not take as they are.
-static OWN_ROWS: [Bytes; 7] =
-    [rows::COUNTERS, rows::REPLICATED, rows::FACTOR, rows::STAMP, rows::BORN, rows::READ_ONLY, rows::VERSION];
+static OWN_ROWS: [Bytes; 9] = [
+    rows::COUNTERS,
+    rows::REPLICATED,
+    rows::FACTOR,
+    rows::STAMP,
+    rows::BORN,
+    rows::READ_ONLY,
+    rows::VERSION,
+    rows::ARCHIVE,
+    rows::UPLOADED,
+];
 /// A store below this version has no archive.
 const FIRST_VERSION: u32 = 3;
 const ROWS_BYTES_MAX: usize = 128 << 20;

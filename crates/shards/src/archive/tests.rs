@@ -1,10 +1,14 @@
 //! Which points a listing restores, and what pruning keeps. Stamps are whole seconds here, and each entry has its index as its stamp.
 
+mod aged;
+mod merges;
+
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::layout::{Image, Mark, Object, Segment, seal, unseal};
+use super::layout::{GroupId, Image, Mark, Object, Segment, seal, unseal};
 use super::*;
 
 const STORE: StoreInfo = StoreInfo { id: 7, shards: 1, copies: 3 };
@@ -39,7 +43,7 @@ impl Listing {
     }
 
     fn log(&self, group: (u16, u64), first: u64, last: u64, depth: Option<u8>) -> &Self {
-        self.add(group, Object::Segment(Segment { first, last: mark(last, depth), bytes: 0 }))
+        self.add(group, Object::Segment(Segment { first, last: mark(last, depth), bytes: 0, labels: 0 }))
     }
 
     fn history(&self) -> History {
@@ -49,6 +53,11 @@ impl Listing {
     fn periods(&self) -> Vec<(u64, u64)> {
         let second = |time: std::time::SystemTime| time.duration_since(at(0)).unwrap().as_secs();
         self.history().periods().iter().map(|period| (second(period.from), second(period.until))).collect()
+    }
+
+    fn generations(&self, second: u64) -> Vec<u64> {
+        let sources = self.history().sources(second * 1_000_000).unwrap();
+        sources.iter().map(|source| source.group.generation).collect()
     }
 
     fn prune(&self, second: u64) -> &Self {
@@ -67,6 +76,7 @@ fn run<T>(work: impl Future<Output = T>) -> T {
 
 const FIRST: (u16, u64) = (0, 0);
 const CHILD: (u16, u64) = (1, 1);
+const RECOVERED: u64 = crate::format::RECOVERED_GENERATION;
 const WHOLE: Option<u8> = Some(0);
 const HALF: Option<u8> = Some(1);
 
@@ -146,6 +156,58 @@ fn pruning_deletes_abandoned_children_and_generations_that_a_recovery_has_replac
     assert_eq!(listing.count("-00-0/"), 0);
 }
 
+/// The store splits at 10. A recovery undoes that, and has its first point at `recovered`. Five seconds later the store splits again.
+fn split_twice(recovered: u64) -> Listing {
+    let listing = Listing::default();
+    for (generation, from, split, until) in [(0, 2, 10, 20), (RECOVERED, recovered, recovered + 5, 50)] {
+        let (parent, child) = ((0, generation), (1, generation + 2));
+        listing.image(parent, from - 1, from, WHOLE).log(parent, from, split, HALF).log(
+            parent,
+            split + 1,
+            until,
+            HALF,
+        );
+        listing.image(child, 0, 0, None).log(child, 1, split, HALF).log(child, split + 1, until, HALF);
+    }
+    listing
+}
+
+#[test]
+fn a_point_before_a_recovery_keeps_its_own_child() {
+    let listing = split_twice(30);
+    assert_eq!(listing.prune(15).periods(), [(2, 20), (30, 50)]);
+    assert_eq!(listing.generations(15), [0, 2]);
+    assert_eq!(listing.generations(32), [RECOVERED]);
+    assert_eq!(listing.generations(35), [RECOVERED, RECOVERED + 2]);
+    assert_eq!(listing.prune(32).count("-01-2/"), 0);
+    assert_eq!(listing.periods(), [(30, 50)]);
+}
+
+#[test]
+fn no_child_stands_in_for_that_of_another_split() {
+    let without = |folder: &str| {
+        let listing = split_twice(12);
+        listing.0.with(|objects| objects.retain(|name, _| !name.contains(folder)));
+        listing
+    };
+    assert_eq!(without("-01-10002/").periods(), [(2, 16)]);
+    assert_eq!(without("-00-10000/data").generations(18), [0, 2]);
+}
+
+#[test]
+fn stamps_that_a_recovery_gives_out_again_mix_no_generations_and_are_not_the_latest() {
+    let listing = Listing::default();
+    for (group, from, until) in
+        [(FIRST, 2, 40), (CHILD, 2, 40), ((0, RECOVERED), 20, 30), ((1, RECOVERED), 25, 30)]
+    {
+        listing.image(group, from - 1, from, HALF).log(group, from, until, HALF);
+    }
+    assert_eq!(listing.periods(), [(2, 19), (25, 40)]);
+    assert!(
+        matches!(listing.history().latest(), Err(ArchiveError::Incomplete { nearest }) if nearest == at(30))
+    );
+}
+
 #[test]
 fn a_damaged_image_replaces_nothing() {
     let listing = Listing::default();
@@ -173,12 +235,11 @@ fn a_folder_that_has_become_empty_takes_no_upload() {
     let folder = tempfile::tempdir().unwrap();
     let (mounted, name) = (folder.path().join("mounted"), "group/object");
     let archive = Archive::folder(&mounted);
-    run(archive.claim(STORE, true)).unwrap();
+    run(archive.claim(STORE)).unwrap();
     run(archive.put(name, Bytes::new())).unwrap();
     std::fs::rename(&mounted, folder.path().join("away")).unwrap();
-    for refusal in [run(archive.put(name, Bytes::new())), run(archive.claim(STORE, false))] {
-        assert!(refusal.unwrap_err().to_string().contains("mount its volume"));
-    }
+    assert!(run(archive.put(name, Bytes::new())).unwrap_err().to_string().contains("mount its volume"));
+    assert!(!run(archive.is_of(STORE, None)).unwrap());
     assert!(!mounted.exists());
 }
 
@@ -186,7 +247,7 @@ fn a_folder_that_has_become_empty_takes_no_upload() {
 fn the_next_process_removes_an_unfinished_upload() {
     let folder = tempfile::tempdir().unwrap();
     let (crashed, group) = (Archive::folder(folder.path()), folder.path().join("group"));
-    run(crashed.claim(STORE, true)).unwrap();
+    run(crashed.claim(STORE)).unwrap();
     run(crashed.put("group/first", Bytes::new())).unwrap();
     std::fs::write(group.join("0123456789abcdef.new"), "half").unwrap();
     run(Archive::folder(folder.path()).put("group/second", Bytes::new())).unwrap();

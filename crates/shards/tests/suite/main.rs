@@ -2,6 +2,9 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod archive;
+mod archive_record;
+mod archive_uploads;
+mod archive_upkeep;
 mod last_record;
 mod members;
 mod panics;

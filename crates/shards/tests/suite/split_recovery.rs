@@ -55,21 +55,21 @@ impl Site {
     }
 
     /// Returns when the child has its first pages.
-    async fn begin_copy(&self, leader: &str) {
+    pub(crate) async fn begin_copy(&self, leader: &str) {
         self.split(leader, 0, 0).await.unwrap();
         while self.status(leader).await.shards[0].split.as_ref().is_none_or(|split| split.copied_bytes < 50) {
             self.world.run_for(SECOND / 1_000).await;
         }
     }
 
-    async fn await_child(&self, node: &str) {
+    pub(crate) async fn await_child(&self, node: &str) {
         while self.depths(node).await.len() < 2 {
             self.world.run_for(SECOND / 1_000).await;
         }
     }
 
     /// The other two members lose their disks, and an operator recovers the store with one command.
-    async fn recover_on(&self, survivor: &str) {
+    pub(crate) async fn recover_on(&self, survivor: &str) {
         let lost = MEMBERS.into_iter().filter(|member| *member != survivor);
         lost.clone().for_each(|member| self.world.lose_disk(member));
         self.world.heal();
