@@ -65,6 +65,18 @@ impl Load {
         }
     }
 
+    /// After the storm, it enters an id in each book.
+    pub(super) async fn transfer_some(self, store: Caller) {
+        for account in 0..ACCOUNTS {
+            let id = self.new_id();
+            let began = time_of_day();
+            let entered = store.get(BOOKS).key(account.to_string()).enter(id).await;
+            let acknowledged = entered.is_ok().then(time_of_day);
+            let transfer = Transfer { accounts: vec![account], after: None, began, acknowledged };
+            self.shared().observed.transfers.insert(id, transfer);
+        }
+    }
+
     pub(super) async fn order(self, store: Caller) {
         while let Some(id) = self.next_id(1_500).await {
             let _it_may_start_late = store.get(ORDERS).key(id.to_string()).start(&()).await;
@@ -125,9 +137,14 @@ impl Load {
     /// Rests for up to this long. `None` when the storm is over.
     async fn next_id(&self, rest_ms: u64) -> Option<u64> {
         self.world.run_for(Duration::from_millis(1 + self.world.random().below(rest_ms))).await;
+        let id = self.new_id();
+        (!self.shared().has_ended).then_some(id)
+    }
+
+    fn new_id(&self) -> u64 {
         let mut shared = self.shared();
         shared.last_id += 1;
-        (!shared.has_ended).then_some(shared.last_id)
+        shared.last_id
     }
 
     pub(super) fn shared(&self) -> MutexGuard<'_, Shared> {

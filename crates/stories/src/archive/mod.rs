@@ -1,8 +1,9 @@
-//! Continuous backup under a nemesis, with an archive that is slow, fails and is pruned. Stores are restored from what the archive
-//! had at some moments, to random points, and are run.
+//! Continuous backup under a nemesis, with an archive that is slow, fails, and is merged and pruned. Stores are restored from what the archive
+//! had at some moments, to random points, and are run. The seeds with true clocks end with a forced recovery.
 
 pub mod check;
 mod load;
+mod recovery;
 mod service;
 
 use std::path::Path;
@@ -20,13 +21,24 @@ use crate::harness::{COMPARED, Plan, Stage, Story, has_true_clocks, open};
 
 pub const STORY: Story = Story {
     name: "archive",
-    branches: &[COMPARED, RESTORED, PUT_BACK, "an image is archived", "an object of the archive is pruned"],
+    branches: &[
+        COMPARED,
+        RESTORED,
+        PUT_BACK,
+        "an image is archived",
+        "an object of the archive is pruned",
+        "segments of the archive are merged",
+        "a node verifies an object of the archive",
+        recovery::RECOVERED,
+    ],
     storm: Duration::from_secs(15),
     recovery: Duration::from_secs(10),
     run: |world, plan| Box::pin(run(world, plan)),
 };
 
 async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
+    // A window must end, and have several segments, before it is pruned. Odd seeds have shrunk the other limits too.
+    world.set_limit("ms of a merged segment", if world.seed() % 2 == 1 { 3_000 } else { 9_000 });
     let load = Load::new(&world);
     let shared = load.clone();
     let stage = Stage::start(&world, move |builder| open(service::declare(&shared), builder)).await?;
@@ -48,21 +60,45 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
     for objects in world.random().sample(copies, RESTORES) {
         restore(&load, objects, if world.random().one_in(3) { Point::Latest } else { Point::Any }).await?;
     }
-    let observed = std::mem::take(&mut load.shared().observed);
-    for (branch, is_reached) in
-        [(RESTORED, observed.restored.len() > 1), (PUT_BACK, !observed.put_back.is_empty())]
-    {
+    let restored = load.shared().observed.restored.len();
+    let put_back = load.shared().observed.put_back.len();
+    for (branch, is_reached) in [(RESTORED, restored > 1), (PUT_BACK, put_back > 0)] {
         if is_reached {
             world.sometimes(true, branch);
         }
     }
+    check_promises(&load)?;
+    if has_true_clocks(&world) { Box::pin(recover_and_restore(&load, stage)).await } else { Ok(stage) }
+}
+
+async fn recover_and_restore(load: &Load, stage: Stage) -> sim::Result<Stage> {
+    let unpruned = recovery::lose_quorum(load, &stage).await?;
+    let periods = unpruned.archive().history().await?.periods();
+    let before = periods.last().ok_or("the archive has no point before the recovery")?.until;
+    let auditor = load.clone();
+    let stage = stage.audit(|caller| auditor.audit(caller)).await?;
+
+    load.world.run_for(LOSS_MAX).await;
+    restore(load, load.objects.copy(), Point::Final).await?;
+    // With a longer `keep` it would have the generations on both sides of the recovery.
+    let later = load.objects.with(|objects| objects.clone());
+    unpruned.with(|objects| objects.extend(later));
+    restore(load, unpruned, Point::At(before)).await?;
+    check_promises(load).map(|()| stage)
+}
+
+/// It forgets the restored stores, because the original may change afterwards.
+fn check_promises(load: &Load) -> sim::Result {
+    let observed = &mut load.shared().observed;
     observed.check().map_err(|rule| format!("{rule}: {observed:?}"))?;
-    Ok(stage)
+    observed.restored.clear();
+    Ok(())
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Point {
     Any,
+    At(SystemTime),
     Latest,
     /// The latest, after the story's end.
     Final,
@@ -100,7 +136,11 @@ async fn open_restored(
         Config::builder(machine.name().parse()?, Insecure).listen(Address::new(machine.name(), 7000)?);
     let kernel = Kernel::bind(config.transport(machine.transport()).build()?).await?;
     let (me, history) = (kernel.local(), objects.archive().history().await?);
-    let time = (point == Point::Any).then(|| any_time(&load.world, &history.periods()));
+    let time = match point {
+        Point::Any => Some(any_time(&load.world, &history.periods())),
+        Point::At(time) => Some(time),
+        Point::Latest | Point::Final => None,
+    };
     let found =
         async |time| history.restore(time, (Path::new("/"), &me.id), &Settings::default(), drop).await;
     let restored = match found(time).await {
