@@ -70,11 +70,11 @@ impl History {
     ) -> Result<Restored, ArchiveError> {
         settings.check()?;
         let mut history = self.around(time).await?;
-        let stamp = history.find(time)?;
+        let mut stamp = history.find(time)?;
         loop {
             match history.restore_once(stamp, (data_dir, node), settings, &mut progress).await {
                 Ok(restored) => return Ok(restored),
-                Err(failure) => history.skip_damaged(failure, stamp).await?,
+                Err(failure) => stamp = history.skip_damaged(failure, time, stamp).await?,
             }
         }
     }
@@ -145,11 +145,11 @@ impl History {
         spans: &(dyn Fn(Route) -> Vec<Span> + Sync),
     ) -> Result<PastRows, ArchiveError> {
         let mut history = self.around(Some(time)).await?;
-        let stamp = history.find(Some(time))?;
+        let mut stamp = history.find(Some(time))?;
         loop {
             match history.rows_once(stamp, spans).await {
                 Ok(shards) => return Ok(PastRows { time: history.time_of(stamp), shards }),
-                Err(failure) => history.skip_damaged(failure, stamp).await?,
+                Err(failure) => stamp = history.skip_damaged(failure, Some(time), stamp).await?,
             }
         }
     }
@@ -185,25 +185,33 @@ impl History {
     }
 
     /// Succeeds if another image or segment of the same generation can stand in for a damaged object.
-    async fn skip_damaged(&mut self, failure: ReadFailure, stamp: u64) -> Result<(), ArchiveError> {
+    ///
+    /// Returns the stamp to read. It is lower if the sound objects end within the millisecond that was asked for.
+    async fn skip_damaged(
+        &mut self,
+        failure: ReadFailure,
+        time: Option<SystemTime>,
+        stamp: u64,
+    ) -> Result<u64, ArchiveError> {
         let (group, unreadable, object) = match failure {
             ReadFailure::Object(group, object, _) => (group, Some(object), group.name(object)),
             ReadFailure::Entry(group, index) => (group, None, group.pattern_of_segment(index)),
             ReadFailure::Final(error) => return Err(error),
         };
-        let chain = |history: &Self| {
+        let chain = |history: &Self, stamp| {
             let sources = history.sources(stamp)?;
             sources.iter().find(|source| source.group == group).map(|source| source.chain)
         };
-        let failed = chain(self).expect("it was being read");
+        let failed = chain(self, stamp).expect("it was being read");
         self.list_without(group, unreadable).await?;
+        let stamp = time.and_then(|time| self.find(Some(time)).ok()).map_or(stamp, |found| found.min(stamp));
         let differs =
             |chain: Chain| unreadable.is_some() || chain.image != failed.image || chain.end < failed.end;
-        if !chain(self).is_some_and(differs) {
+        if !chain(self, stamp).is_some_and(differs) {
             return Err(ArchiveError::Damaged { object, nearest: self.nearest(stamp) });
         }
         tracing::warn!(object, "an object of the archive is damaged or missing; reading others in its place");
-        Ok(())
+        Ok(stamp)
     }
 }
 
