@@ -115,9 +115,9 @@ pub use service::{Parts, Service};
 #[cfg(feature = "sim")]
 pub use shards::MemoryObjects;
 pub use shards::{
-    Archive, ArchiveError, ArchiveStatus, DiskStatus, History, ObjectPage, Objects, OpenError, Part, Period, Preferences,
-    Recovery, ReplicaStatus, Restored, Rule, STORE_VERSION, Settings, ShardStatus, SplitStatus, Topology,
-    Transfer, Verified, server_name,
+    Archive, ArchiveError, ArchiveStatus, DiskStatus, History, ObjectPage, Objects, OpenError, Part, Period,
+    Preferences, Recovery, ReplicaStatus, Restored, Rule, STORE_VERSION, Settings, ShardStatus, SplitStatus,
+    Topology, Transfer, Verified, server_name,
 };
 pub use status::{Collection, Counts, DueItem, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::Store;

@@ -24,18 +24,28 @@ impl Archive {
         }
     }
 
-    /// Whether it belongs to a store, and is the archive that its record names, if any. It lists nothing.
+    /// Whether it belongs to a store, and is the archive that its record names, if any.
     pub(crate) async fn is_of(
         &self,
         store: StoreInfo,
         record: Option<ArchiveRecord>,
     ) -> Result<bool, ArchiveError> {
         for name in record.and_then(marker).into_iter().chain([Identity::name(store)]) {
-            if self.get(&name).await?.is_none() {
+            if !self.has_at_top(&name).await? {
                 return Ok(false);
             }
         }
         Ok(true)
+    }
+
+    /// It lists only if the object cannot be read. In a folder of release 0.1.4, that is private to the user of one node.
+    async fn has_at_top(&self, name: &str) -> Result<bool, ArchiveError> {
+        let error = match self.get(name).await {
+            Ok(content) => return Ok(content.is_some()),
+            Err(error) => error,
+        };
+        let is_listed = self.list_top().await.is_ok_and(|names| names.iter().any(|listed| listed == name));
+        if is_listed { Ok(true) } else { Err(error) }
     }
 }
 

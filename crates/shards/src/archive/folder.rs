@@ -11,7 +11,7 @@ use storage::FileError;
 use tokio::sync::Semaphore;
 
 use super::attempt::{self, LISTING_MAX, SILENCE_MAX};
-use super::layout::Identity;
+use super::layout::{Identity, Object};
 use super::{EMPTIED, ObjectPage, Objects, REQUESTS_AT_ONCE};
 use crate::sync::locked;
 
@@ -55,10 +55,11 @@ impl FolderObjects {
 impl Objects for FolderObjects {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, io::Result<()>> {
         let top = self.path.clone();
-        let group = name.split_once('/').map(|(group, _)| group);
+        let (group, file) = name.split_once('/').unzip();
         let is_in_group = group.is_some();
         let is_first = group.is_some_and(|group| locked(&self.prepared).insert(group.to_owned()));
-        let is_background = attempt::is_background();
+        let is_segment = matches!(file.and_then(Object::parse), Some(Object::Segment(_)));
+        let is_merge = is_segment && attempt::is_background();
         self.run(&self.threads, name, move |path| {
             let folder = path.parent().expect("it is in the archive's folder");
             if !storage::exists(folder) {
@@ -76,7 +77,7 @@ impl Objects for FolderObjects {
             if is_first {
                 remove_unfinished(folder)?;
             }
-            check_room(folder, is_background)?;
+            check_room(folder, is_merge)?;
             // A deposed leader may be writing the same object.
             let temporary = folder.join(format!("{:016x}{UNFINISHED}", host::random()));
             storage::write_shared(&temporary, &bytes, &top).map_err(with_cause)?;
@@ -149,11 +150,13 @@ fn remove_unfinished(folder: &Path) -> io::Result<()> {
 }
 
 /// The store's own files may be on the same volume.
-fn check_room(folder: &Path, is_background: bool) -> io::Result<()> {
+fn check_room(folder: &Path, is_merge: bool) -> io::Result<()> {
     let Ok(space) = storage::free_space(folder) else { return Ok(()) };
-    let left = if space.available_bytes < RESERVE_BYTES.min(space.total_bytes / 4) {
+    // Each small segment takes a whole block, so a merge frees space too.
+    let reserve_bytes = RESERVE_BYTES.min(space.total_bytes / 4) / if is_merge { 2 } else { 1 };
+    let left = if space.available_bytes < reserve_bytes {
         format!("{} MiB", space.available_bytes >> 20)
-    } else if lacks_inodes(space.available_inodes, space.total_inodes, is_background) {
+    } else if lacks_inodes(space.available_inodes, space.total_inodes, is_merge) {
         format!("{} inodes", space.available_inodes)
     } else {
         return Ok(());
@@ -163,8 +166,8 @@ fn check_room(folder: &Path, is_background: bool) -> io::Result<()> {
 }
 
 /// A merge takes one inode to free hundreds, so it may use most of the reserve.
-fn lacks_inodes(available: u64, total: u64, is_background: bool) -> bool {
-    let reserve = RESERVE_INODES.min(total / 4) / if is_background { 8 } else { 1 };
+fn lacks_inodes(available: u64, total: u64, is_merge: bool) -> bool {
+    let reserve = RESERVE_INODES.min(total / 4) / if is_merge { 8 } else { 1 };
     // Some file systems without a limit report that none is free. Where that is true, the write fails.
     (1..reserve).contains(&available)
 }

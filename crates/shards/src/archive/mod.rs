@@ -98,7 +98,13 @@ impl Archive {
 
     /// An archive in any other place. Messages call it `location`.
     pub fn new(location: &str, objects: impl Objects) -> Self {
-        Self { location: location.into(), objects: Arc::new(objects), requests: requests::Requests::default(), mistake: None, keep: KEEP }
+        Self {
+            location: location.into(),
+            objects: Arc::new(objects),
+            requests: requests::Requests::default(),
+            mistake: None,
+            keep: KEEP,
+        }
     }
 
     /// How far back the store can be restored. Default seven days, and at least a second.
@@ -159,7 +165,8 @@ impl RefUnwindSafe for Archive {}
 
 const KEEP: Duration = Duration::from_secs(7 * 86_400);
 const KEEP_MAX: Duration = Duration::from_secs(100 * 366 * 86_400);
-const EMPTIED: &str = "it has become empty: mount its volume, or run `clusterluck durable switch-archive` to begin anew";
+const EMPTIED: &str =
+    "it has become empty: mount its volume, or run `clusterluck durable switch-archive` to begin anew";
 /// The requests that a reader or a deletion has in flight.
 const REQUESTS_AT_ONCE: usize = 8;
 

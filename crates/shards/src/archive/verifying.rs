@@ -32,6 +32,8 @@ pub(crate) struct Scrub {
     groups: VecDeque<(GroupId, String)>,
     objects: VecDeque<(GroupId, Object)>,
     damaged: BTreeSet<String>,
+    /// The first object that could not be read although the archive answered, and the error.
+    unreadable: Option<(String, String)>,
 }
 
 impl History {
@@ -122,11 +124,20 @@ impl Scrub {
         }
     }
 
-    /// Makes one request at most, and returns how long to rest. After an error it goes on with the next object or group.
+    /// Reads one object or one page of names, and returns how long to rest. After an error it goes on with the next object or group.
     pub(crate) async fn step(&mut self, archive: &Archive) -> Result<Duration, ArchiveError> {
         if let Some((group, object)) = self.objects.pop_front() {
-            let Some(content) = archive.fetch(group, object).await? else { return Ok(REST) };
             let name = group.name(object);
+            let content = match archive.patient().fetch(group, object).await {
+                Ok(Some(content)) => content,
+                Ok(None) => return Ok(REST),
+                Err(error) => {
+                    // The uploads report an archive that fails as a whole.
+                    archive.list_top().await?;
+                    self.unreadable.get_or_insert((name, error.to_string()));
+                    return Err(error);
+                }
+            };
             host::reached("a node verifies an object of the archive");
             if !is_sound(&name, &content) {
                 self.note_damage(name);
@@ -150,13 +161,21 @@ impl Scrub {
         }
     }
 
-    /// One object that is damaged.
-    pub(crate) fn damaged(&self) -> Option<&str> {
-        self.damaged.first().map(String::as_str)
+    /// What is wrong with one object.
+    pub(crate) fn failure(&self) -> Option<String> {
+        if let Some(object) = self.damaged.first() {
+            return Some(format!("the object {object} is damaged: {REMEDY}"));
+        }
+        self.unreadable.as_ref().map(|(object, error)| format!("the object {object} cannot be read: {error}"))
     }
 
-    /// Forgets the damaged objects that were deleted or repaired, up to the first that was not.
+    /// Forgets the objects that were deleted or repaired, up to the first that was not.
     pub(crate) async fn recheck(&mut self, archive: &Archive) -> Result<(), ArchiveError> {
+        if let Some((name, _)) = &self.unreadable
+            && archive.get_large(name).await.is_ok()
+        {
+            self.unreadable = None;
+        }
         while let Some(name) = self.damaged.first() {
             if archive.get_large(name).await?.is_some_and(|content| !is_sound(name, &content)) {
                 break;
@@ -167,6 +186,7 @@ impl Scrub {
     }
 }
 
+const REMEDY: &str = "delete it, and the others that `durable archive --verify` names";
 /// A page of a bucket.
 const OBJECTS_MAX: usize = 1_000;
 /// Requests and traffic cost money: this is 1.3 million requests a month at most, or 170 GB.

@@ -68,15 +68,18 @@ impl Shard {
         let Some(archive) = node.settings.archive.as_ref().filter(|_| self.number == 0) else {
             return std::future::pending().await;
         };
+        loop {
+            // It may be another archive when it is back, so the findings do not last.
+            node.while_archive_is_found(self.take_turns(node, archive)).await;
+            locked(&self.survey).clear();
+        }
+    }
+
+    async fn take_turns(&self, node: &Node, archive: &Archive) -> Infallible {
         let mut surveyor = Surveyor::new(node, self.store.id, archive);
         loop {
             sleep(TURN_PAUSE).await;
-            if node.has_found_archive() {
-                Box::pin(surveyor.take_turn()).await;
-            } else {
-                // It may be another archive when it is back.
-                surveyor = Surveyor::new(node, self.store.id, archive);
-            }
+            Box::pin(surveyor.take_turn()).await;
             *locked(&self.survey) = surveyor.problems();
         }
     }
@@ -223,11 +226,8 @@ impl<'a> Surveyor<'a> {
     }
 
     fn problems(&self) -> Vec<Problem> {
-        let damage = self.scrub.damaged().map(|object| {
-            format!("the object {object} is damaged: delete it, and the others that `durable archive --verify` names")
-        });
         let merging = self.merges.failure.as_ref().map(|(_, reason)| reason.clone());
-        let reasons = [damage, self.survey.failure.clone().or(merging)].into_iter().flatten();
+        let reasons = [self.scrub.failure(), self.survey.failure.clone().or(merging)].into_iter().flatten();
         reasons.map(|reason| Problem::ArchiveFailing { reason }).chain(self.survey.gap.clone()).collect()
     }
 }

@@ -167,6 +167,29 @@ fn after_a_switch_no_node_uploads_to_the_old_archive() {
 }
 
 #[test]
+fn a_switch_ends_a_running_merge_of_the_old_archive() {
+    in_a_world(|world| async move {
+        let [old, new] = <[MemoryObjects; 2]>::default();
+        let store = Mounted::start(&world, &old, false).await?;
+        store.restart(&["n3"], Some(&new)).await;
+        for _ in 0..8 {
+            store.write_and_wait().await;
+        }
+        old.delay(SECOND);
+        world.set_limit("ms of a merged segment", 25_000);
+        while world.reached_by("segments of the archive are merged").is_empty() {
+            world.run_for(SECOND / 10).await;
+        }
+        store.switch("n3").await?;
+        world.run_for(SECOND).await;
+        let before = names(&old);
+        world.run_for(10 * SECOND).await;
+        assert!(names(&old) == before, "the old archive has changed");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_setting_that_is_lost_on_all_nodes_is_reported_until_an_operator_confirms_it() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();

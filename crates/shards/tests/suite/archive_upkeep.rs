@@ -1,14 +1,60 @@
 //! What the nodes do for their archive by themselves, and its points across a forced recovery.
 
+use std::io::{self, ErrorKind};
+use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use netkernel::BoxFuture;
 use netkernel::host::time_of_day;
 use shards::rows::Span;
-use shards::{MemoryObjects, PastRows, Settings};
+use shards::{Archive, MemoryObjects, Objects, PastRows, Settings};
 use sim::SECOND;
 
-use crate::site::{Site, in_a_world};
+use crate::site::{Site, in_a_world, member};
+
+/// Objects of which some cannot be read, like those of another user or in cold storage.
+#[derive(Clone, Default)]
+struct Guarded {
+    objects: MemoryObjects,
+    /// A part of their names.
+    denied: Arc<Mutex<Option<&'static str>>>,
+}
+
+impl Guarded {
+    fn deny(&self, part: Option<&'static str>) {
+        *self.denied.lock().unwrap() = part;
+    }
+
+    fn settings(&self) -> Settings {
+        Settings::default().archive(Archive::new("guarded", self.clone()))
+    }
+}
+
+impl Objects for Guarded {
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, io::Result<()>> {
+        self.objects.put(name, bytes)
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Bytes>> {
+        match self.denied.lock().unwrap().is_some_and(|part| name.contains(part)) {
+            true => Box::pin(async { Err(ErrorKind::PermissionDenied.into()) }),
+            false => self.objects.get(name),
+        }
+    }
+
+    fn list_top(&self) -> BoxFuture<'_, io::Result<Vec<String>>> {
+        self.objects.list_top()
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
+        self.objects.list(folder)
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        self.objects.delete(name)
+    }
+}
 
 async fn now(site: &Site, node: &str) -> SystemTime {
     site.nodes.on(node, |_| async { time_of_day() }).await.unwrap()
@@ -60,6 +106,57 @@ fn the_nodes_report_a_damaged_object_until_it_is_deleted() {
         objects.with(|objects| objects.remove(&name));
         world.run_for(61 * SECOND).await;
         assert!(!format!("{:?}", site.status(&leader).await.problems).contains(&name));
+        Ok(())
+    });
+}
+
+#[test]
+fn the_nodes_report_an_object_for_as_long_as_it_cannot_be_read() {
+    in_a_world(|world| async move {
+        let place = Guarded::default();
+        place.deny(Some("/data-"));
+        let site = Site::start(&world, place.settings()).await?;
+        let (leader, _) = site.leader().await;
+        world.run_for(40 * SECOND).await;
+        let problems = format!("{:?}", site.status(&leader).await.problems);
+        assert!(problems.contains("/data-") && problems.contains("permission denied"), "{problems}");
+        place.deny(None);
+        world.run_for(61 * SECOND).await;
+        assert_eq!(site.status(&leader).await.problems, []);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_node_uploads_although_the_object_that_names_the_store_is_private() {
+    in_a_world(|world| async move {
+        let place = Guarded::default();
+        place.deny(Some("store-"));
+        let site = Site::start(&world, place.settings()).await?;
+        let time = now(&site, "n1").await;
+        site.put("n1", "tea", 1, "green").await?;
+        world.run_for(10 * SECOND).await;
+        assert!(place.objects.archive().history().await?.latest()? >= time);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_folder_that_is_too_full_for_uploads_is_still_merged() {
+    in_a_world(|world| async move {
+        let program = |node| member(node, Settings::default().shards(1).archive(Archive::folder("/archive")));
+        let site = Site { world: world.clone(), nodes: world.start(1, program).await? };
+        for version in 1..=8 {
+            world.run_for(5 * SECOND).await;
+            site.put("n1", "tea", version, "green").await?;
+        }
+        let space = site.nodes.on("n1", |_| async { storage::free_space("/archive".as_ref()) }).await??;
+        world.limit_disk("n1", (space.total_bytes - space.available_bytes) / 4 * 5);
+        let merges = || world.reached_by("segments of the archive are merged").len();
+        assert_eq!(merges(), 0);
+        world.set_limit("ms of a merged segment", 15_000);
+        world.run_for(5 * SECOND).await;
+        assert_eq!(merges(), 1, "{:?}", site.status("n1").await.problems);
         Ok(())
     });
 }

@@ -3,8 +3,8 @@
 
 mod archive;
 mod archive_record;
-mod archive_uploads;
 mod archive_upkeep;
+mod archive_uploads;
 mod last_record;
 mod members;
 mod panics;

@@ -5,6 +5,7 @@
 //!
 //! Below version 4 there is no record. Stamps then prove that the store has had an archive, and any archive of the store is accepted.
 
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -138,8 +139,17 @@ impl Search {
 }
 
 impl Node {
-    /// Whether the archive in this node's settings is that of its store. Otherwise nothing there may be changed.
-    pub(in crate::replica) fn has_found_archive(&self) -> bool {
+    /// Begins `work` when this node finds the store's archive, and cancels it when that vanishes or is switched.
+    pub(in crate::replica) async fn while_archive_is_found(&self, work: impl Future<Output = Infallible>) {
+        let found = self.archiving.search.found().await;
+        host::select! {
+            biased;
+            () = self.archiving.search.differs_from(&found) => {}
+            never = work => match never {},
+        }
+    }
+
+    fn has_found_archive(&self) -> bool {
         locked(&self.archiving.search.state).place == Place::Found
     }
 
