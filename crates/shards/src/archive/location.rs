@@ -34,10 +34,7 @@ fn parse(text: &str) -> Result<Archive, String> {
     };
     let archive = match location.split_once("://") {
         None => Archive::folder(location),
-        Some(("s3", path)) => {
-            check_bucket(path)?;
-            bucket(location, path)?
-        }
+        Some(("s3", path)) => bucket(location, &bucket_path(path)?)?,
         Some(_) => return Err(FORMS.to_owned()),
     };
     Ok(archive.keep(keep))
@@ -53,10 +50,18 @@ fn bucket(_location: &str, _path: &str) -> Result<Archive, String> {
     Err("this program is built without the feature `s3`".to_owned())
 }
 
-fn check_bucket(path: &str) -> Result<(), String> {
+/// Release 0.1.4 has written to any prefix. One that begins with `./` is meant as it stands, as a folder is.
+fn bucket_path(path: &str) -> Result<String, String> {
     if path.contains(['@', ':']) || path.split('/').next().is_some_and(is_endpoint) {
         return Err("credentials and endpoints belong in the `AWS_` variables".to_owned());
     }
+    match path.split_once("/./") {
+        Some((bucket, prefix)) if !bucket.contains('/') => Ok(format!("{bucket}/{prefix}")),
+        _ => check_prefix(path).map(|()| path.to_owned()).map_err(|reason| format!("{reason}. {LITERAL}")),
+    }
+}
+
+fn check_prefix(path: &str) -> Result<(), String> {
     if has_option(path) {
         return Err(MISPLACED_OPTION.to_owned());
     }
@@ -131,6 +136,7 @@ const NOTHING: [&str; 5] = ["none", "null", "nil", "undefined", "-"];
 const FORMS: &str = "expected a folder or `s3://bucket/prefix`";
 const REMOTE: &str =
     "expected a folder or `s3://bucket/prefix`. Mount the folder of another machine, and give its local path";
+const LITERAL: &str = "If the archive already has that prefix, write `s3://bucket/./prefix`";
 const SURROUNDED: &str = "it has quotes or white space around it: remove them";
 const MISPLACED_OPTION: &str = "write `?keep=30d` after the location, or call `keep` after `Archive::folder`";
 

@@ -138,7 +138,7 @@ impl Merger<'_> {
                     Ok(()) => {}
                     Err(Stop::Failed(error)) => return Err(error),
                     Err(Stop::Unread(_, Unread::Missing)) => {
-                        host::reached("another node has merged or pruned")
+                        host::reached("another node has merged or pruned");
                     }
                     Err(Stop::Unread(damaged, Unread::Damaged)) => {
                         if self.obstacles.damaged.len() < DAMAGED_MAX {

@@ -39,6 +39,8 @@ struct Lane {
     slots: Semaphore,
     /// The factor of their time limits. Buffers hide the progress of an upload, so only a timeout shows that the link is slow.
     stretch: AtomicU32,
+    /// The archive has answered no request since a transfer timed out. So it is down, and more time would only delay a retry.
+    is_silent: AtomicBool,
 }
 
 impl Archive {
@@ -165,7 +167,7 @@ impl Requests {
             Some(lane) => lane.carry(limit, run).await?,
             None => run(limit).await?,
         };
-        self.link.has_answered.store(true, Ordering::Relaxed);
+        self.link.note_answer();
         Ok(answer)
     }
 
@@ -206,9 +208,18 @@ impl Default for Link {
     }
 }
 
+impl Link {
+    fn note_answer(&self) {
+        self.has_answered.store(true, Ordering::Relaxed);
+        for lane in [&self.small, &self.large, &self.background] {
+            lane.is_silent.store(false, Ordering::Relaxed);
+        }
+    }
+}
+
 impl Lane {
     fn new(slots: usize) -> Self {
-        Self { slots: Semaphore::new(slots), stretch: AtomicU32::new(1) }
+        Self { slots: Semaphore::new(slots), stretch: AtomicU32::new(1), is_silent: AtomicBool::new(false) }
     }
 
     /// The time in the queue does not count.
@@ -221,7 +232,12 @@ impl Lane {
         let began = Instant::now();
         let outcome = transfer(limit * stretch).await;
         let next = match &outcome {
-            Err(error) if error.kind() == ErrorKind::TimedOut => 2 * stretch,
+            Err(error) if error.kind() == ErrorKind::TimedOut => {
+                if self.is_silent.swap(true, Ordering::Relaxed) {
+                    return outcome;
+                }
+                2 * stretch
+            }
             Ok(_) if stretch > 1 && began.elapsed() < limit * stretch / 8 => stretch / 2,
             _ => return outcome,
         };

@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 use netkernel::host;
 
 use super::history::{History, Period};
-use super::layout::{GroupId, Object, Part, Segment, is_sound};
+use super::layout::{GroupId, Image, Object, Part, Segment, is_sound};
 use super::listing::Listing;
 use super::merging::DAMAGED_MAX;
 use super::reading::Transfer;
@@ -140,7 +140,7 @@ impl Scrub {
             };
             host::reached("a node verifies an object of the archive");
             if !is_sound(&name, &content) {
-                self.note_damage(name);
+                self.note_damage(&name);
             }
             return Ok(REST + Duration::from_secs(content.len() as u64 / BYTES_PER_SECOND));
         }
@@ -155,10 +155,23 @@ impl Scrub {
         Ok(REST)
     }
 
-    pub(crate) fn note_damage(&mut self, object: String) {
-        if self.damaged.len() < DAMAGED_MAX && self.damaged.insert(object.clone()) {
+    pub(crate) fn note_damage(&mut self, object: &str) {
+        if self.damaged.len() < DAMAGED_MAX && self.damaged.insert(object.to_owned()) {
             tracing::warn!(object, "an object of the archive is damaged");
         }
+    }
+
+    /// For each damaged object: its group, and the first base of an image that does not need it.
+    pub(crate) fn sound_bases(&self) -> Vec<(GroupId, u64)> {
+        let sound_base = |name: &String| {
+            let (folder, file) = name.split_once('/')?;
+            let base = match Object::parse(file)? {
+                Object::Segment(segment) => segment.last.index,
+                Object::Image(Image { base, .. }) | Object::Part(Part { base, .. }) => base.saturating_add(1),
+            };
+            Some((GroupId::parse(folder)?, base))
+        };
+        self.damaged.iter().filter_map(sound_base).collect()
     }
 
     /// What is wrong with one object.

@@ -43,6 +43,8 @@ pub(crate) enum Request {
     SetFlag { store: u64, shard: ShardId, flag: Flag, is_set: bool },
     /// An `Option` of why the leader of shard 0 does not commit it. Only members send it, and it needs version 4.
     RecordArchive(ArchiveRecord),
+    /// Nothing. The archive is damaged before the entry `base`, so the leader needs an image from there on. It needs version 4.
+    RenewImage { store: u64, shard: ShardId, generation: u64, base: u64 },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

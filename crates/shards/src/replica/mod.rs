@@ -46,6 +46,7 @@ pub(crate) use self::recovery::has_quorum;
 use self::rivals::Rivals;
 use self::shard::Shard;
 use self::upkeep::FullPeers;
+use crate::archive::layout::GroupId;
 use crate::clock::Clock;
 use crate::disk::{Broken, Disk, Machine};
 use crate::error::Error;
@@ -249,6 +250,10 @@ impl Node {
                 false => Answer::retry("it is not part of this durable store").send(responder),
             },
             Request::RecordArchive(record) => self.spawn(Arc::clone(self).commit_archive(record, responder)),
+            Request::RenewImage { store, shard, generation, base } => {
+                self.renew_image(GroupId { store, shard, generation }, base);
+                Answer::done(&()).send(responder);
+            }
             Request::Lead { shard, .. } => self.lead((shard, None), peer.role, rest, responder),
             Request::LeadAt { shard, depth, stamp, .. } => {
                 if self.settings.rules.keep(Rule::StampRequests) {

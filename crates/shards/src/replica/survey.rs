@@ -9,9 +9,11 @@ use netkernel::host::Limit;
 use tokio::time::{Instant, sleep};
 
 use super::Node;
+use super::peers::SILENCE;
 use super::shard::Shard;
 use crate::archive::layout::GroupId;
 use crate::archive::{Archive, ArchiveError, Period, Scrub, time_at};
+use crate::format::Request;
 use crate::status::Problem;
 use crate::sync::locked;
 
@@ -204,7 +206,7 @@ impl<'a> Surveyor<'a> {
         // Of the thousand requests for one merged segment, some may well fail.
         let obstacles = self.archive.patient().merge(group).await;
         for object in obstacles.damaged {
-            self.scrub.note_damage(object);
+            self.scrub.note_damage(&object);
         }
         self.merges.failure.take_if(|(failed, _)| *failed == group);
         if let Some(error) = obstacles.failure {
@@ -217,12 +219,24 @@ impl<'a> Surveyor<'a> {
         if Instant::now() >= self.recheck_at {
             self.recheck_at = Instant::now() + RECHECK_PERIOD;
             self.scrub.recheck(&self.archive).await?;
+            self.request_images().await;
         }
         if Instant::now() >= self.scrub_at {
             let rest = self.scrub.step(&self.archive).await?;
             self.scrub_at = Instant::now() + rest;
         }
         Ok(())
+    }
+
+    /// Without a new image, a damaged object would spoil all later points of its shard.
+    async fn request_images(&self) {
+        for (GroupId { store, shard, generation }, base) in self.scrub.sound_bases() {
+            let leader = locked(&self.node.peers).leader(shard);
+            if let Some(leader) = leader.filter(|_| self.node.merges_archive()) {
+                let request = Request::RenewImage { store, shard, generation, base };
+                let _or_at_the_next_check = self.node.ask::<()>(&leader.node, &request, SILENCE).await;
+            }
+        }
     }
 
     fn problems(&self) -> Vec<Problem> {

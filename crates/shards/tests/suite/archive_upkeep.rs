@@ -111,6 +111,27 @@ fn the_nodes_report_a_damaged_object_until_it_is_deleted() {
 }
 
 #[test]
+fn a_damaged_object_gets_its_shard_one_new_image() {
+    for kind in ["/data-", "/log-"] {
+        in_a_world(|world| async move {
+            let objects = MemoryObjects::default();
+            let site = Site::start(&world, Settings::default().archive(objects.archive())).await?;
+            world.run_for(2 * SECOND).await;
+            site.put("n1", "tea", 1, "green").await?;
+            world.run_for(5 * SECOND).await;
+            objects
+                .with(|objects| objects.iter_mut().rfind(|(name, _)| name.contains(kind)).unwrap().1.clear());
+            world.run_for(150 * SECOND).await;
+            rows_at(&objects, objects.archive().history().await?.latest()?).await;
+            let images =
+                objects.with(|objects| objects.keys().filter(|name| name.contains("image-")).count());
+            assert_eq!(images, 2, "{kind}");
+            Ok(())
+        });
+    }
+}
+
+#[test]
 fn the_nodes_report_an_object_for_as_long_as_it_cannot_be_read() {
     in_a_world(|world| async move {
         let place = Guarded::default();

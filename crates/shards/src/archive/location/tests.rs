@@ -66,6 +66,15 @@ fn an_unusual_folder_is_accepted() {
     }
 }
 
+#[test]
+fn an_archive_under_a_near_miss_stays_reachable() {
+    for prefix in ["shop&keep=30d", "$APP", "shop'"] {
+        let error = super::bucket_path(&format!("acme/{prefix}")).unwrap_err();
+        assert!(error.contains("s3://bucket/./prefix"), "{error}");
+        assert_eq!(super::bucket_path(&format!("acme/./{prefix}")), Ok(format!("acme/{prefix}")));
+    }
+}
+
 #[tokio::test]
 async fn a_reader_of_a_near_miss_gets_the_mistake() {
     assert!(matches!(Archive::folder("~/backups").history().await, Err(ArchiveError::Setting { .. })));

@@ -95,6 +95,21 @@ async fn a_transfer_that_has_timed_out_gets_more_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_limit_of_an_upload_grows_only_while_the_archive_answers_other_requests() {
+    let archive = slow(1_000);
+    let mut limits = Vec::new();
+    for is_answered in [false, false, false, true, false] {
+        if is_answered {
+            archive.list_top().await.unwrap();
+        }
+        let began = Instant::now();
+        archive.put("segment", Bytes::from(vec![0; 32_000])).await.unwrap_err();
+        limits.push(began.elapsed().as_secs());
+    }
+    assert_eq!(limits, [5, 10, 10, 10, 20]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_times_out_only_after_its_last_progress() {
     let began = Instant::now();
     let trickle = async {

@@ -36,7 +36,8 @@ fn is_due(Uploader { node, shard, archive, .. }: Uploader<'_>, tail: Tail) -> bo
         true => image.is_outdated((age.as_secs() / 86_400).max(segments / SEGMENTS_MAX), bytes),
         false => segments >= SEGMENTS_MAX,
     };
-    let is_due = age > archive.keep || is_outdated || bytes >= bytes_max;
+    let is_damaged = image.base < shard.uploads.sound_base();
+    let is_due = is_damaged || age > archive.keep || is_outdated || bytes >= bytes_max;
     is_due && shard.serving().is_some()
 }
 

@@ -103,6 +103,13 @@ impl Node {
         self.news.notify_one();
     }
 
+    /// Answers [`Request::RenewImage`](crate::format::Request::RenewImage).
+    pub(super) fn renew_image(&self, group: GroupId, base: u64) {
+        if let Some(shard) = self.shard(group.shard).filter(|shard| shard.archive_group() == group) {
+            shard.uploads.require_image_from(base);
+        }
+    }
+
     /// A leader of release 0.1.3 would reject a request with a stamp.
     fn may_stamp(&self) -> bool {
         let has_version =
@@ -115,8 +122,7 @@ impl Shard {
     /// Runs while this replica leads.
     pub(super) async fn archive(&self, node: &Node) -> Result<Infallible, Broken> {
         let Some(archive) = &node.settings.archive else { return std::future::pending().await };
-        let group = GroupId { store: self.store.id, shard: self.number, generation: self.generation };
-        let uploader = Uploader { node, shard: self, archive, group };
+        let uploader = Uploader { node, shard: self, archive, group: self.archive_group() };
         self.uploads.enter(Stage::AwaitingVersion);
         while !node.may_stamp() {
             sleep(RETRY).await;
@@ -134,6 +140,10 @@ impl Shard {
                 Err(broken) = Box::pin(uploader.run(&mut cursor)) => return Err(broken),
             }
         }
+    }
+
+    fn archive_group(&self) -> GroupId {
+        GroupId { store: self.store.id, shard: self.number, generation: self.generation }
     }
 
     /// Its last applied entry.

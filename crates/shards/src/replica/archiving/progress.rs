@@ -37,6 +37,8 @@ struct Progress {
     archived: Archived,
     /// The entries up to this one are uploaded without a pause.
     awaited_index: u64,
+    /// An image with an earlier base needs a damaged object.
+    sound_base: u64,
     /// All that was due at this moment is in the archive.
     complete_at: Instant,
     /// The error of the last request.
@@ -72,8 +74,14 @@ impl Uploads {
     /// It does not reset the lag, not even in a restart after a panic.
     pub(super) fn enter(&self, stage: Stage) {
         let complete_at = Instant::now();
-        let first =
-            Progress { stage, archived: Archived::default(), awaited_index: 0, complete_at, failure: None };
+        let first = Progress {
+            stage,
+            archived: Archived::default(),
+            awaited_index: 0,
+            sound_base: 0,
+            complete_at,
+            failure: None,
+        };
         let mut progress = locked(&self.progress);
         let progress = progress.get_or_insert(first);
         progress.stage = stage;
@@ -82,6 +90,19 @@ impl Uploads {
 
     pub(super) fn set_archived(&self, archived: Archived) {
         self.change(|progress| progress.archived = archived);
+    }
+
+    /// A stray object may name an entry that the log has not reached, and no image could satisfy that.
+    pub(super) fn require_image_from(&self, base: u64) {
+        self.change(|progress| {
+            if base <= progress.archived.index {
+                progress.sound_base = progress.sound_base.max(base);
+            }
+        });
+    }
+
+    pub(super) fn sound_base(&self) -> u64 {
+        locked(&self.progress).as_ref().map_or(0, |progress| progress.sound_base)
     }
 
     pub(super) fn set_complete(&self, at: Instant) {
