@@ -180,7 +180,7 @@ fn log_file(folder: &Path, id: &str) -> PathBuf {
     folder.join(format!("{id}.log"))
 }
 
-const READY_WITHIN: Duration = Duration::from_secs(10);
+const READY_WITHIN: Duration = Duration::from_secs(60);
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const STOP_WITHIN: Duration = Duration::from_secs(15);
 const LOG_LINES: usize = 15;

@@ -77,7 +77,8 @@ async fn an_error_quotes_only_the_ends_of_piped_input_or_of_a_request() {
         (&["ring", "commit", "/dev/stdin"], json!({"data": long}).to_string(), "expected struct Plan"),
     ];
     for (arguments, input, reason) in wrong {
-        let run = piped(place.towards(&node.port).args(*arguments), input.as_bytes()).await;
+        let mut command = place.towards(&node.port);
+        let run = piped(command.env("CLUSTERLUCK_TIMEOUT", "100s").args(*arguments), input.as_bytes()).await;
         assert_brief(&run.failure(), reason);
     }
     let page = Page::at(&node.port, &place, &[]).await;

@@ -174,7 +174,8 @@ call  withdraw@2  u128
     assert_eq!(listed["data"][0], deposit);
 }
 
-#[tokio::test]
+/// On one thread, encoding the large reply would stop the node's heartbeats.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_wrong_with_a_message_is_one_line_that_says_what_to_do() {
     let bank = Bank::open().await;
     let large = r#"{"text": "12345678", "times": 1000000}"#;
