@@ -222,6 +222,7 @@ impl Peer {
     }
 
     /// Runs a kind of durable servers. It opens the store if that is not open yet.
+    #[expect(deprecated, reason = "Python has no constants for its names")]
     fn serve_durable(&self, py: Python<'_>, kind: &str, settings: durable::Settings) -> PyResult<()> {
         let (shared, cluster) = self.node()?;
         let how = durable::kind(&shared.queue, cluster.durable().caller(), kind, settings)?;
@@ -232,6 +233,7 @@ impl Peer {
     }
 
     /// Declares a stream of events. It opens the store if that is not open yet.
+    #[expect(deprecated, reason = "Python has no constants for its names")]
     fn declare_stream(&self, py: Python<'_>, name: &str, limit: u64) -> PyResult<()> {
         let (shared, cluster) = self.node()?;
         shared.host.wait(py, async {

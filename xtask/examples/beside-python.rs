@@ -11,6 +11,7 @@
 //!   `printer` and the register `flags/rust`.
 //! - `member <cookie> <address>`: a member without replicas. It calls the durable `counters` there, which are written in Python,
 //!   until one of them publishes to its group. Then it follows that key's log.
+#![expect(deprecated, reason = "the released ways to declare a service stay tested")]
 #![expect(clippy::disallowed_methods, reason = "it measures how long calls take, and ends after that")]
 
 use std::error::Error;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use clusterluck::app::App;
 use clusterluck::durable::names::Server;
 use clusterluck::host;
-use clusterluck::workflow::names::{Flow, Queue};
+use clusterluck::workflow::names::{Flow, Queue, Signal};
 use clusterluck::workflow::{Failure, Limits, Workflow};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ use crate::counter::{self, Command, Counter};
 pub const STEPS: &str = "steps";
 /// Like [`STEPS`], and then waits for the signal [`RESUME`].
 pub const WAITERS: &str = "waiters";
-pub const RESUME: &str = "resume";
+pub const RESUME: Signal<()> = Signal::named("resume");
 /// Sleeps for the duration in its input.
 pub const SLEEPERS: &str = "sleepers";
 /// Takes slow steps until the time in its input. Returns the first [`Tick`] after each change of process.
@@ -109,7 +109,7 @@ async fn steps(wf: &Workflow, count: u32) -> Result<(), Failure> {
 
 async fn waiter(wf: Workflow, count: u32) -> Result<(), Failure> {
     steps(&wf, count).await?;
-    wf.signal(RESUME).await
+    wf.receive(RESUME).await
 }
 
 async fn sleeper(wf: Workflow, time: Duration) -> Result<(), Failure> {

@@ -1,4 +1,5 @@
 //! The durable servers with a log, an index and a stream that are measured.
+#![expect(deprecated, reason = "these servers start as those of the release that they are compared with")]
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};

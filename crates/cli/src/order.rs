@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use crate::account::{self, Account, Deposit, Withdraw};
 
 /// Lets the node `id` execute orders. Their input is the warehouse's port.
+#[expect(deprecated, reason = "the command line opens its store after its node has started")]
 pub(crate) fn spawn(store: &Store, id: &str) -> Result<(), SpawnError> {
     let (id, accounts) = (id.to_owned(), store.kind(account::KIND));
     let kind = Kind::new(move |wf, port| order(wf, id.clone(), accounts.clone(), port));

@@ -115,6 +115,7 @@ impl Builder {
     /// [declared](Self::durable) or opened too, and its [`kind`](durable::Caller::kind) then calls them.
     #[cfg(feature = "durable")]
     #[deprecated(since = "0.1.4", note = "declare the service with `clusterluck::app::App`")]
+    #[expect(deprecated, reason = "it is deprecated too")]
     pub fn durable_kind<S: GenServer + Wire>(self, kind: &str, how: impl Into<durable::Kind<S>>) -> Self {
         let (kind, how) = (kind.to_owned(), how.into());
         self.declare(|cluster| async move { Ok(cluster.layers().durable.service.declare(&kind, how)?) })

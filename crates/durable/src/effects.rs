@@ -128,7 +128,7 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     /// Casts `message` to the members of a group after the turn has committed, at most once.
     fn publish<M: Wire + Sync>(&mut self, group: &str, message: M);
 
-    /// Appends an event to a [stream](crate::Store::stream), in the same write as the turn.
+    /// Appends an event to a [stream](crate::Stream), in the same write as the turn.
     ///
     /// The turn is rolled back if this node has not declared the stream, if the event is not of its type, or if it is
     /// [full](crate::WhenFull::Refuse).

@@ -101,6 +101,10 @@ impl Service {
     /// # Errors
     ///
     /// [`SpawnError`]
+    #[deprecated(
+        since = "0.1.5",
+        note = "it commits a turn that returns `Err`: use `App::server` or `Server::declare`"
+    )]
     pub fn declare<S: GenServer + Wire>(&self, kind: &str, how: Kind<S>) -> Result<(), SpawnError> {
         self.0.node.add_kind(kind, Arc::new(how))
     }

@@ -35,6 +35,10 @@ impl Store {
     /// # Errors
     ///
     /// [`SpawnError`]
+    #[deprecated(
+        since = "0.1.5",
+        note = "it commits a turn that returns `Err`: use `App::server` or `Server::declare`"
+    )]
     pub fn spawn<S: GenServer + Wire>(
         &self,
         kind: &str,
@@ -57,6 +61,7 @@ impl Store {
     /// # Errors
     ///
     /// [`SpawnError::Declaration`]
+    #[deprecated(since = "0.1.5", note = "use `App::stream` or `EventStream::declare`")]
     pub fn stream<E>(&self, name: &str, stream: Stream<E>) -> Result<(), SpawnError> {
         self.node.add_stream(name, stream.declared)
     }

@@ -41,6 +41,7 @@ impl<I, O> Flow<I, O> {
     /// # Errors
     ///
     /// [`SpawnError::AlreadySpawned`], or [`SpawnError::Schedule`].
+    #[expect(deprecated, reason = "the engine decides which of its turns commit")]
     pub fn declare(self, node: &Service, mut kind: Kind<I, O>) -> Result<(), SpawnError>
     where
         I: Serialize + DeserializeOwned + 'static,
@@ -110,6 +111,7 @@ impl Queue {
     /// # Errors
     ///
     /// [`SpawnError::AlreadySpawned`]
+    #[expect(deprecated, reason = "the engine decides which of its turns commit")]
     pub fn declare(self, node: &Service, limits: Limits) -> Result<(), SpawnError> {
         node.declare(&[QUEUE_PREFIX, self.name].concat(), queue::kind(limits))?;
         queue::publish_limits(&node.caller(), self.name, limits);
@@ -121,6 +123,8 @@ impl Queue {
     /// # Errors
     ///
     /// [`SpawnError::AlreadySpawned`]
+    #[deprecated(since = "0.1.5", note = "use `App::queue` or `Queue::declare`")]
+    #[expect(deprecated, reason = "it is deprecated too")]
     pub fn spawn(self, store: &Store, limits: Limits) -> Result<QueueHandle, SpawnError> {
         store.spawn(&[QUEUE_PREFIX, self.name].concat(), queue::kind(limits))?;
         queue::publish_limits(store, self.name, limits);

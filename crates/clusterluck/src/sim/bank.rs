@@ -254,6 +254,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(deprecated, reason = "it needs no app")]
     fn the_load_finds_the_reply_of_a_failed_turn() {
         let simulation = Simulation::new(|world| async move {
             let service = |builder: crate::Builder| async {

@@ -92,7 +92,7 @@ impl Caller {
         Transaction::new(Arc::clone(&self.0), calls)
     }
 
-    /// Reads a [stream](crate::Store::stream) from outside. The event type `E` is checked for each event.
+    /// Reads a [stream](crate::Stream) from outside. The event type `E` is checked for each event.
     pub fn events<E: DeserializeOwned + 'static>(&self, stream: &str) -> Events<E> {
         Events::new(Arc::clone(&self.0), stream)
     }

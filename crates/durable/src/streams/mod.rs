@@ -16,7 +16,7 @@ use crate::client::events::Event;
 use crate::error::SpawnError;
 use crate::format::encoding;
 
-/// Configures a stream of events `E`, for [`Store::stream`](crate::Store::stream). Turns add to it with [`emit`](crate::DurableCx::emit).
+/// Configures a stream of events `E`. Turns add to it with [`emit`](crate::DurableCx::emit).
 ///
 /// ```
 /// use durable::{Batch, Stream, WhenFull};

@@ -1,4 +1,5 @@
 //! Durable servers on a fixed list of members, in the simulation.
+#![expect(deprecated, reason = "the released ways to declare a service stay tested")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod backups;

@@ -121,6 +121,7 @@ impl<I: Serialize + DeserializeOwned + 'static, O: Serialize + 'static> Workflow
     /// # Errors
     ///
     /// [`SpawnError`]
+    #[expect(deprecated, reason = "these servers only read")]
     pub fn spawn_inert(store: &Store, name: &str) -> Result<Self, SpawnError> {
         store.spawn(&[KIND_PREFIX, name].concat(), durable::Kind::<Inert>::default())?;
         Ok(Self::new(store, name))

@@ -30,7 +30,7 @@ use crate::function::Workflow;
 use crate::names;
 use crate::server::Server;
 
-/// A workflow function with the input `I` and the result `O`, for [`Workflows::spawn`](crate::Workflows::spawn).
+/// A workflow function with the input `I` and the result `O`, for a [`Flow`](crate::names::Flow).
 ///
 /// A closure gives the function what it needs besides its input:
 ///

@@ -55,6 +55,8 @@ impl<I, O> Workflows<I, O> {
     /// # Errors
     ///
     /// [`SpawnError`]. A name has at most 55 bytes.
+    #[deprecated(since = "0.1.5", note = "its runs are lenient: use `App::workflow` or `Flow::declare`")]
+    #[expect(deprecated, reason = "it is deprecated too")]
     pub fn spawn(store: &Store, name: &str, kind: Kind<I, O>) -> Result<Self, SpawnError>
     where
         I: Serialize + DeserializeOwned + 'static,
@@ -188,35 +190,12 @@ impl<I, O> Run<I, O> {
         }
     }
 
-    /// Sends a declared signal, as [`signal`](Self::signal) describes.
-    pub fn send<T: Serialize>(&self, signal: names::Signal<T>, value: &T) -> Command<()> {
-        self.signal(signal.name(), value)
-    }
-
-    /// Sends a declared signal from a handler, as [`signal_from`](Self::signal_from) describes.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::TooLarge`] or [`Error::Invalid`]. Nothing is sent.
-    pub fn send_from<S: GenServer, T: Serialize>(
-        &self,
-        cx: &mut Cx<S>,
-        signal: names::Signal<T>,
-        value: &T,
-    ) -> Result<(), Error> {
-        self.signal_from(cx, signal.name(), value)
-    }
-
     /// Sends a signal of at most 256 KiB, and returns when it is in the journal. Signals of one name are read in that order.
     ///
     /// It fails as [`Error::NotFound`], [`Error::Ended`], or [`Error::Backlog`] while 512 KiB of signals are unread.
-    pub fn signal<T: Serialize + ?Sized>(&self, name: &str, value: &T) -> Command<()> {
-        let value = check_name(name)
-            .map_err(Error::invalid)
-            .and_then(|()| Ok((self.checked_address()?, self.forms(value)?)));
-        value.map_or_else(Command::failed, |(run, value)| {
-            value.command(&run, |value| Signal { name: name.to_owned(), value })
-        })
+    #[expect(deprecated, reason = "this is its successor")]
+    pub fn send<T: Serialize>(&self, signal: names::Signal<T>, value: &T) -> Command<()> {
+        self.signal(signal.name(), value)
     }
 
     /// Sends a signal exactly once, if the turn of this durable server commits.
@@ -227,6 +206,33 @@ impl<I, O> Run<I, O> {
     /// # Errors
     ///
     /// [`Error::TooLarge`] or [`Error::Invalid`]. Nothing is sent.
+    #[expect(deprecated, reason = "this is its successor")]
+    pub fn send_from<S: GenServer, T: Serialize>(
+        &self,
+        cx: &mut Cx<S>,
+        signal: names::Signal<T>,
+        value: &T,
+    ) -> Result<(), Error> {
+        self.signal_from(cx, signal.name(), value)
+    }
+
+    /// Like [`send`](Self::send), but the compiler does not check the name or the type.
+    #[deprecated(since = "0.1.5", note = "use `send` with a `Signal`")]
+    pub fn signal<T: Serialize + ?Sized>(&self, name: &str, value: &T) -> Command<()> {
+        let value = check_name(name)
+            .map_err(Error::invalid)
+            .and_then(|()| Ok((self.checked_address()?, self.forms(value)?)));
+        value.map_or_else(Command::failed, |(run, value)| {
+            value.command(&run, |value| Signal { name: name.to_owned(), value })
+        })
+    }
+
+    /// Like [`send_from`](Self::send_from), but the compiler does not check the name or the type.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TooLarge`] or [`Error::Invalid`]. Nothing is sent.
+    #[deprecated(since = "0.1.5", note = "use `send_from` with a `Signal`")]
     pub fn signal_from<S: GenServer, T: Serialize + ?Sized>(
         &self,
         cx: &mut Cx<S>,

@@ -250,7 +250,9 @@ impl Workflow {
         self.simple(begin, |_| Report::SleepUntil(until_ms)).await
     }
 
-    /// Waits for the next value of a declared signal, as [`signal`](Self::signal) describes.
+    /// Waits for the next value of a [signal](crate::Run::send). It may have arrived earlier. A wait that is dropped loses none.
+    ///
+    /// A value that is no `T` is set aside and reported, and the wait goes on.
     ///
     /// ```
     /// # use workflow::{Failure, Workflow, names::Signal};
@@ -270,25 +272,17 @@ impl Workflow {
     /// # Errors
     ///
     /// The run was cancelled.
+    #[expect(deprecated, reason = "this is its successor")]
     pub async fn receive<T: DeserializeOwned>(&self, signal: Signal<T>) -> Result<T, Failure> {
         self.signal(signal.name()).await
     }
 
-    /// Waits for the next [signal](crate::Run::signal) of this name. It may have arrived earlier. A wait that is dropped loses none.
-    ///
-    /// A signal that is no `T` is set aside and reported, and the wait goes on.
-    ///
-    /// ```
-    /// # use workflow::{Failure, Workflow};
-    /// async fn expense(wf: Workflow, (): ()) -> Result<bool, Failure> {
-    ///     let is_approved: bool = wf.signal("approval").await?;
-    ///     Ok(is_approved)
-    /// }
-    /// ```
+    /// Like [`receive`](Self::receive), but the compiler does not check the name or the type.
     ///
     /// # Errors
     ///
     /// The run was cancelled.
+    #[deprecated(since = "0.1.5", note = "use `receive` with a `Signal`")]
     pub async fn signal<T: DeserializeOwned>(&self, name: impl Into<String>) -> Result<T, Failure> {
         let system = self.execution.definition.store.system().clone();
         let fit: Fit = Box::new(move |value| {
@@ -405,10 +399,11 @@ impl Workflow {
     /// stored when the function next waits. The empty text removes it, and so does the end of the run.
     ///
     /// ```
-    /// # use workflow::{Failure, Workflow};
+    /// # use workflow::{Failure, Workflow, names::Signal};
+    /// # const SHIPPED: Signal<()> = Signal::named("shipped");
     /// async fn order(wf: Workflow, (): ()) -> Result<(), Failure> {
     ///     wf.set_label("awaiting shipment");
-    ///     wf.signal("shipped").await
+    ///     wf.receive(SHIPPED).await
     /// }
     /// ```
     pub fn set_label(&self, label: &str) {

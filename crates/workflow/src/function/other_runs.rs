@@ -84,22 +84,12 @@ impl Workflow {
         self.simple(sending(name.into(), run, input, Receiver::Started), act).await
     }
 
-    /// Sends another run a signal, as [`Run::signal_from`] does. `name` names both the operation and the signal.
-    ///
-    /// It never arrives twice. It is lost, with a warning, if that run has ended, or does not start in time.
-    ///
-    /// ```
-    /// # use workflow::{Failure, Workflow, names::Flow};
-    /// const ORDERS: Flow<(), ()> = Flow::named("orders");
-    ///
-    /// async fn delivery(wf: Workflow, order: String) -> Result<(), Failure> {
-    ///     wf.send("shipped", &wf.get(ORDERS).key(order), &()).await
-    /// }
-    /// ```
+    /// Like [`send_to`](Self::send_to), but the compiler does not check the name or the type.
     ///
     /// # Errors
     ///
-    /// Its key is malformed, the value is too large, or this run was cancelled.
+    /// As for `send_to`.
+    #[deprecated(since = "0.1.5", note = "use `send_to` with a `Signal`")]
     pub async fn send<I, O, T: Serialize + Sync>(
         &self,
         name: impl Into<String>,
@@ -116,7 +106,9 @@ impl Workflow {
         self.simple(sending(name.clone(), run, value, Receiver::Signalled), act).await
     }
 
-    /// Like [`send`](Self::send), for a declared signal.
+    /// Sends another run a signal, as [`Run::send_from`] does. The operation has the signal's name.
+    ///
+    /// It never arrives twice. It is lost, with a warning, if that run has ended, or does not start in time.
     ///
     /// ```
     /// # use workflow::{Failure, Workflow, names::Flow, names::Signal};
@@ -130,7 +122,8 @@ impl Workflow {
     ///
     /// # Errors
     ///
-    /// As for `send`.
+    /// Its key is malformed, the value is too large, or this run was cancelled.
+    #[expect(deprecated, reason = "this is its successor")]
     pub async fn send_to<I, O, T: Serialize + Sync>(
         &self,
         run: &Run<I, O>,

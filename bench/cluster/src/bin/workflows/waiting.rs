@@ -91,7 +91,7 @@ pub async fn resume(options: &Options) -> Result<(), Failure> {
         let mut times = Vec::new();
         for run in runs {
             let began = Instant::now();
-            run.signal(RESUME, &()).await?;
+            run.send(RESUME, &()).await?;
             run.result().await?;
             times.push(began.elapsed());
         }

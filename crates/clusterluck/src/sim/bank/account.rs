@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::sim::World;
 
-/// A durable server for [`load`](super::load) and [`audit`](super::audit): `store.spawn("accounts", Account::new)`.
+/// A durable server for [`load`](super::load) and [`audit`](super::audit). Declare it with `Kind::new(Account::new)`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Account {
     /// How many orders it has executed.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::sim::World;
 
-/// A durable server for [`load`](super::load) and [`audit`](super::audit): `store.spawn("ledgers", Ledger::new)`.
+/// A durable server for [`load`](super::load) and [`audit`](super::audit). Declare it with `Kind::new(Ledger::new)`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
     pub(super) ids: Vec<u64>,
