@@ -24,6 +24,7 @@ pub(crate) fn state(input: &[u8]) -> bool {
         found(&rows);
         let Running { service, .. } = Running::open(kernel).await;
         let store = service.open(settings(1)).await.unwrap();
+        #[expect(deprecated, reason = "the store is open already")]
         let shelves = store.spawn("k", |_: &str| Shelf::default()).unwrap();
         let query = || shelves.rows::<Value, Value>("a", "map");
         drop(query().take(9).await);

@@ -113,7 +113,7 @@ fn the_nodes_report_a_damaged_object_until_it_is_deleted() {
 #[test]
 fn a_damaged_object_gets_its_shard_one_new_image() {
     for kind in ["/data-", "/log-"] {
-        in_a_world(|world| async move {
+        in_a_world(move |world| async move {
             let objects = MemoryObjects::default();
             let site = Site::start(&world, Settings::default().archive(objects.archive())).await?;
             world.run_for(2 * SECOND).await;
