@@ -7,16 +7,17 @@ mod deserializer;
 mod untagged;
 
 use std::any::type_name;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use cbor4ii::core::types::{Array, Map};
 use serde::de::{Deserialize, DeserializeOwned, IgnoredAny};
 
 use self::buffered::StandIns;
 pub(crate) use self::buffered::is_buffer;
-use self::decoder::{Decoder, MAP, ReadValue};
+use self::decoder::{Decoder, LIST, MAP, ReadValue, TEXT};
 use super::grown::FirstField;
 use super::outline::Outline;
-use super::{Error, Form, Ignored, unmarked};
+use super::{BREAK, Error, Form, Ignored, SOME, unmarked};
 
 /// Decodes a whole value, and reports what its type has ignored.
 ///
@@ -141,4 +142,24 @@ pub(super) fn expected<T: DeserializeOwned>(cbor: &[u8]) -> Expected {
 pub(super) fn texts(cbor: &[u8]) -> impl Iterator<Item = &str> {
     let mut decoder = Decoder::new(cbor);
     std::iter::from_fn(move || decoder.item("a text").ok())
+}
+
+/// The texts of a value, at any depth.
+pub(super) fn nested_texts(cbor: &[u8]) -> BTreeSet<&str> {
+    let mut decoder = Decoder::new(unmarked(cbor));
+    let mut texts = BTreeSet::new();
+    loop {
+        let has_read = match decoder.major() {
+            Some(TEXT) => decoder.item("a text").map(|text| texts.insert(text)).is_ok(),
+            Some(LIST) => Array::len(&mut decoder).is_ok(),
+            Some(MAP) => Map::len(&mut decoder).is_ok(),
+            Some(_) => {
+                decoder.skip(&[BREAK]) || decoder.skip(SOME) || IgnoredAny::deserialize(&mut decoder).is_ok()
+            }
+            None => false,
+        };
+        if !has_read {
+            return texts;
+        }
+    }
 }

@@ -113,6 +113,8 @@ pub struct Ignored {
     pub marked: BTreeSet<String>,
     /// The numbers in such a part that a float may not hold.
     buffered_numbers: BTreeSet<numbers::Number>,
+    /// The texts in such a part that a `Decimal` would round.
+    long_decimals: Vec<String>,
 }
 
 impl Ignored {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::{Error, Ignored, parts};
+use super::{Error, Ignored, decode, encode_as, parts};
 
 /// Floats are kept as their bits, so that they can be compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +58,37 @@ impl Number {
     }
 }
 
+/// Whether a text is a number with more places than a `Decimal` holds. That rounds it, and rejects all other texts that do not fit.
+#[inline]
+pub(super) fn is_long_decimal(text: &str) -> bool {
+    // A short one needs a negative exponent.
+    let may_be = || text.len() > DECIMAL_PLACES_MAX || text.contains('-');
+    matches!(text.as_bytes(), [b'0'..=b'9' | b'+' | b'-' | b'.', ..]) && may_be() && has_too_many_places(text)
+}
+
+fn has_too_many_places(text: &str) -> bool {
+    let (whole, rest) = split_digits(text.trim_start_matches(['+', '-']));
+    let (fraction, rest) = split_digits(rest.strip_prefix('.').unwrap_or(rest));
+    let exponent: i32 = match rest.strip_prefix(['e', 'E']).map(str::parse) {
+        Some(Ok(exponent)) => exponent,
+        None if rest.is_empty() => 0,
+        _ => return false,
+    };
+    let fraction = fraction.trim_end_matches(['0', '_']);
+    let mut digits = whole.chars().chain(fraction.chars()).filter_map(|letter| letter.to_digit(10));
+    let append = |sum: u128, digit: u32| Some(sum * 10 + u128::from(digit)).filter(|sum| *sum <= DECIMAL_MAX);
+    let Some(mantissa) = digits.try_fold(0, append) else { return !fraction.is_empty() };
+    // The digits are parsed before the exponent applies, so a positive one saves no place.
+    let places =
+        fraction.bytes().filter(u8::is_ascii_digit).count() + exponent.min(0).unsigned_abs() as usize;
+    let surplus = u32::try_from(places.saturating_sub(DECIMAL_PLACES_MAX)).unwrap_or(u32::MAX);
+    !mantissa.is_multiple_of(10_u128.saturating_pow(surplus))
+}
+
+fn split_digits(text: &str) -> (&str, &str) {
+    text.split_at(text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'_').count())
+}
+
 impl Ignored {
     /// Checks the value that was decoded. In a flattened, tagged or untagged part, serde casts any number to a float or a `Decimal`.
     ///
@@ -65,7 +96,7 @@ impl Ignored {
     ///
     /// That has rounded a number.
     pub fn check_numbers<T: Serialize + ?Sized>(&self, read: &T) -> Result<(), Error> {
-        if self.buffered_numbers.is_empty() {
+        if self.buffered_numbers.is_empty() && self.long_decimals.is_empty() {
             return Ok(());
         }
         let mut kept = BTreeSet::new();
@@ -84,13 +115,24 @@ impl Ignored {
                     && !is_new(long.into())
                     && number.for_decimal().is_none())
         };
-        if walked.is_ok() && self.buffered_numbers.difference(&kept).any(is_rounded) {
+        let has_rounded = self.buffered_numbers.difference(&kept).any(is_rounded)
+            || (has_decimal && self.has_lost_long_decimal(read));
+        if walked.is_ok() && has_rounded {
             return Err(Error::new(format_args!(
                 "`{}` would round a number to a float or a `Decimal`: read it as the type that has written it",
                 type_name::<T>()
             )));
         }
         Ok(())
+    }
+
+    fn has_lost_long_decimal<T: Serialize + ?Sized>(&self, read: &T) -> bool {
+        if self.long_decimals.is_empty() {
+            return false;
+        }
+        let Ok(written) = encode_as(read, self.form) else { return false };
+        let kept = decode::nested_texts(&written);
+        self.long_decimals.iter().any(|text| !kept.contains(text.as_str()))
     }
 }
 
@@ -124,3 +166,6 @@ impl From<f64> for Number {
         Self::F64(float.to_bits())
     }
 }
+
+const DECIMAL_PLACES_MAX: usize = 28;
+const DECIMAL_MAX: u128 = (1 << 96) - 1;

@@ -11,6 +11,7 @@ use serde::de::value::SeqDeserializer;
 
 use super::decoder::{BYTES, Decoder, F32, F64, NEGATIVE, TEXT, UNSIGNED};
 use super::untagged::Occurrence;
+use crate::cbor::numbers::is_long_decimal;
 use crate::cbor::refusals::{self, BINARY};
 use crate::cbor::{Error, marks};
 
@@ -100,6 +101,13 @@ impl<'de> Decoder<'de> {
                 (text, Some((tried, ForText::Nonsense))) if text == tried => visitor.visit_str("?"),
                 (text, _) => visitor.visit_borrowed_str(text),
             },
+            (Some(TEXT), _) => {
+                let text: &str = self.item("`&str`")?;
+                if is_long_decimal(text) {
+                    self.ignored.long_decimals.push(text.to_owned());
+                }
+                visitor.visit_borrowed_str(text)
+            }
             (Some(UNSIGNED | NEGATIVE), _) | (_, Some(F32 | F64)) => {
                 let start = self.rest;
                 let number = self.number()?;

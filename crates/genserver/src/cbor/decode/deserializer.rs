@@ -13,6 +13,7 @@ use super::decoder::{
     BIG_NEGATIVE, BIG_UNSIGNED, BYTES, Decoder, F32, F64, LIST, MAP, MAP_OF_ONE, NEGATIVE, TEXT, UNSIGNED,
     mismatch,
 };
+use crate::cbor::numbers::is_long_decimal;
 use crate::cbor::outline::{Outline, Reading, Step};
 use crate::cbor::{Error, Form, NULL, SOME, marks};
 
@@ -52,7 +53,11 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     #[inline]
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_borrowed_str(self.item("`&str`")?)
+        let text = self.item("`&str`")?;
+        if reads_decimal::<V>() && is_long_decimal(text) {
+            return Err(rounded());
+        }
+        visitor.visit_borrowed_str(text)
     }
 
     same! {
@@ -232,8 +237,7 @@ impl<'de> Decoder<'de> {
             (Some(MAP), _) => self.deserialize_map(visitor),
             _ if self.rest.starts_with(SOME) => self.deserialize_option(visitor),
             (_, Some(NULL)) => self.deserialize_unit(visitor),
-            (_, Some(F32 | F64)) if type_name::<V>().starts_with("rust_decimal") => {
-                let rounded = || mismatch("a `Decimal`, and would be rounded");
+            (_, Some(F32 | F64)) if reads_decimal::<V>() => {
                 visitor.visit_f64(self.number()?.for_decimal().ok_or_else(rounded)?)
             }
             (_, Some(F32)) => self.deserialize_f32(visitor),
@@ -241,6 +245,16 @@ impl<'de> Decoder<'de> {
             _ => self.deserialize_bool(visitor),
         }
     }
+}
+
+/// The compiler folds this to a constant.
+#[inline]
+fn reads_decimal<V>() -> bool {
+    type_name::<V>().starts_with("rust_decimal")
+}
+
+fn rounded() -> Error {
+    mismatch("a `Decimal`, and would be rounded")
 }
 
 #[cold]
