@@ -13,7 +13,7 @@ use netcore::Incarnation;
 use serde::{Deserialize, Serialize};
 
 use crate::pid::Pid;
-use crate::remote::body::Held;
+use crate::remote::held::Held;
 use crate::remote::plain;
 
 /// The servers that wait for a call, oldest first. A layer with calls of its own sends them along, so that it detects cycles too.

@@ -30,7 +30,8 @@ use thiserror::Error;
 use crate::error::{CallError, Stage};
 use crate::message::Wire;
 use crate::process::{AnyProcess, Encoded};
-use crate::remote::body::{self, Held};
+use crate::remote::body;
+use crate::remote::held::Held;
 use crate::remote::refusal;
 use crate::system::System;
 

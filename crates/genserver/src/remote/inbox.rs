@@ -6,7 +6,8 @@ use std::task::Waker;
 use bytes::Bytes;
 use netcore::{Accepted, Dispatch, Peer, Refusal, Responder, ServerName};
 
-use super::body::{self, Header, HeaderError, Held, Target};
+use super::body::{self, Header, HeaderError, Target};
+use super::held::{self, Held};
 use super::refusal;
 use crate::chain::Chain;
 use crate::process::{AnyProcess, Encoded, Together};
@@ -42,7 +43,7 @@ impl Inbox {
     fn some(&self, server: &ServerName, bodies: &[Bytes]) -> Option<Result<usize, Refusal>> {
         let (header, message) = body::split(&bodies[0]).ok()?;
         let start = bodies[0].len() - message.len() - header.signatures.len();
-        let count = body::alike(bodies, start);
+        let count = held::alike(bodies, start);
         if count < 2 {
             return None;
         }
