@@ -145,9 +145,13 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
             _ if !is_awaited && !self.expects_own_messages() => true,
             declared => {
                 let (state, _) = self.parts().expect("no turn is running");
-                let outline = || cbor::outline_of::<S>(&cbor::encode_as(state, Form::Readable).ok()?);
-                let outline = contain(|| system.scope(|| in_state(None, true, outline).0)).ok().flatten();
-                outline.is_none_or(|outline| outline.shows_skipped_field(declared == SkippedData::Unknown))
+                let skips = || {
+                    let encoded = cbor::encode_as(state, Form::Readable).ok()?;
+                    let outline = cbor::outline_of::<S>(&encoded)?;
+                    let is_larger = outline.shows_skipped_field(declared == SkippedData::Unknown);
+                    Some(is_larger || state.__differs_from(&encoding::decode(&encoded).ok()?))
+                };
+                contain(|| system.scope(|| in_state(None, true, skips).0)).ok().flatten().unwrap_or(true)
             }
         }
     }

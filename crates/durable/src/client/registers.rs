@@ -232,7 +232,7 @@ impl Write {
     }
 
     fn call_with(&self, keep: Option<Keep>) -> Result<DurableCall<Result<Version, Version>>, Error> {
-        let call = prepare(&self.to, self.put.clone()?.keeping(keep));
+        let call = prepare(&self.to, self.put.clone()?.keeping(keep).map_err(Error::invalid)?);
         Ok(self.idempotency_key.iter().fold(call, DurableCall::idempotency_key))
     }
 
@@ -242,18 +242,24 @@ impl Write {
         };
         let (put, client) = (self.put.as_ref().map_err(Error::clone)?, &self.to.client);
         let deadline = client.deadline(self.timeout);
-        let mut keep = Keep::OrAsk(outline);
+        let merged_call = || async {
+            let register = read_untyped(&self.to, deadline).await?;
+            let merged = of.merge(&client.system, &register, put).map_err(Error::rolled_back)?;
+            self.call_with(Some(Keep::Merged(register.version, merged)))
+        };
+        let mut call = match self.call_with(Some(Keep::OrAsk(outline))) {
+            Ok(call) => call,
+            // The outline does not fit.
+            Err(_) => merged_call().await?,
+        };
         loop {
-            match self.call_with(Some(keep))?.timeout(left(deadline)).await? {
+            match call.timeout(left(deadline)).await? {
                 Ok(version) => return Ok(version),
                 Err(current) if put.expected.is_some_and(|expected| expected != current) => {
                     return Err(Error::Conflict { current });
                 }
-                Err(_) => {}
+                Err(_) => call = merged_call().await?,
             }
-            let register = read_untyped(&self.to, deadline).await?;
-            let merged = of.merge(&client.system, &register, put).map_err(Error::rolled_back)?;
-            keep = Keep::Merged(register.version, merged);
         }
     }
 }

@@ -37,6 +37,13 @@ pub(super) fn replace<T: Serialize + DeserializeOwned>(
     forms::replace_at(place, old, value, NEWEST.get())
 }
 
+/// Decodes an element that leaves its collection, and so needs no [`settle`].
+pub(super) fn decode<T: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<T, String> {
+    let (value, ignored) = encoding::decode_noting(stored)?;
+    ignored.check_numbers(&value).map_err(|error| error.to_string())?;
+    Ok(value)
+}
+
 /// A [`settle`] of some type.
 pub(super) type Settle<T> = fn(&Handle, (&Bytes, &Bytes), &T, &Ignored, Read);
 

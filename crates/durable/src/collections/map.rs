@@ -16,7 +16,7 @@ use super::range::Rows;
 use super::state_keys::order_in_turn;
 use crate::format::encoding::identity::Place;
 use crate::format::encoding::keys::{self, KeyModel, Order};
-use crate::format::encoding::{self, ordered};
+use crate::format::encoding::ordered;
 use crate::format::rows::collections::Header;
 
 /// An ordered map of any size, as a field of a durable server's state. A turn reads and writes only the entries that it uses.
@@ -108,8 +108,8 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     /// Sets the value of a key, and returns whether the key is new. Fields of the old value that this build does not know are kept.
     /// They stay with the key, and do not follow a value that is inserted elsewhere.
     ///
-    /// The turn fails if those fields may belong to a value that this one replaces. To edit such a row, [`get`](Self::get) it first. To
-    /// replace it, [`remove`](Self::remove) it first.
+    /// The turn fails if those fields may belong to a value that this one replaces. To edit such a row, [`get`](Self::get) it first. Its
+    /// texts can change only if it has a field `id`. To replace it, [`remove`](Self::remove) it first.
     pub async fn insert(&mut self, key: K, value: V) -> bool {
         let encoded = keys::encode(&key).and_then(|key| Ok((key, elements::encode(&value)?)));
         let Ok((key, mut encoded)) = encoded.inspect_err(|reason| self.handle.reject(reason)) else {
@@ -162,7 +162,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     pub async fn drain(&mut self, limit: usize) -> Vec<(K, V)> {
         let mut entries = Vec::new();
         for (key, value) in self.handle.first_rows(ordered::all(), limit).await {
-            match ordered::decode(&key).and_then(|(key, _)| Ok((key, encoding::decode(&value)?))) {
+            match ordered::decode(&key).and_then(|(key, _)| Ok((key, elements::decode(&value)?))) {
                 Ok(entry) => entries.push(entry),
                 Err(reason) => return self.handle.unreadable::<(K, V), _>(&reason).await,
             }

@@ -164,7 +164,7 @@ pub(crate) enum Keep {
 impl Put {
     pub(crate) fn of<T: Wire>(system: &System, value: &T) -> Result<Self, String> {
         let (put, outline) = Self::outlined(system, value)?;
-        Ok(put.keeping(outline.map(|outline| Keep::ByOutline(outline, build_of_type::<T>()))))
+        put.keeping(outline.map(|outline| Keep::ByOutline(outline, build_of_type::<T>())))
     }
 
     /// One without a [`Keep`], and the outline for that.
@@ -186,11 +186,18 @@ impl Put {
     }
 
     /// Only the outline of a large recursive value does not fit.
-    pub(crate) fn keeping(self, keep: Option<Keep>) -> Self {
-        let Some((keep, value)) = keep.zip(self.value.as_ref()) else { return self };
+    pub(crate) fn keeping(self, keep: Option<Keep>) -> Result<Self, String> {
+        let Some((keep, value)) = keep.zip(self.value.as_ref()) else { return Ok(self) };
         let encoded = encode(&keep);
         let fits = value.body.len() + self.names.0.len() + encoded.len() <= WITH_KEEP_BYTES_MAX;
-        if fits || matches!(keep, Keep::Merged(..)) { Self { keep: encoded, ..self } } else { self }
+        // A value that is too large by itself gets the usual error for that.
+        if fits || value.body.len() > TURN_BYTES_MAX || matches!(keep, Keep::Merged(..)) {
+            return Ok(Self { keep: encoded, ..self });
+        }
+        Err(format!(
+            "`{}` has too many nested fields for a handler or transaction to keep those of another build: use a plain `set`",
+            value.tag
+        ))
     }
 
     /// Its value with field names, if it has any.

@@ -48,6 +48,6 @@ fn merge<T: Wire>(system: &System, register: &Register, put: &Put) -> Result<Opt
     let Some(old) = register.named_by_signature().filter(|old| has_unknown(old)) else { return Ok(None) };
     let new = put.value.as_ref().and_then(|value| put.names.read::<T>(system, value));
     let new = new.ok_or("the value does not read back")?;
-    let merged = forms::replace_at(Place::Value, &old, &new, Form::Readable)?;
+    let merged = forms::replace_at(Place::Register, &old, &new, Form::Readable)?;
     Ok((merged != forms::write(&new, Form::Readable)?).then_some(merged))
 }

@@ -74,7 +74,7 @@ pub(super) fn with_unknown_fields(
     let Some(unknown) = Unknown::outlined(tree, &outline, form) else { return Ok(put) };
     let doubt = |reason| if can_ask { Obstacle::NeedsWriter } else { Obstacle::Doubt(reason) };
     if let Some(new) = put.named().filter(|_| new_form == Some(form) || !outline.depends_on_form) {
-        put.set_named(unknown.carry_into(new, Place::Value).map_err(doubt)?.encode());
+        put.set_named(unknown.carry_into(new, Place::Register).map_err(doubt)?.encode());
     } else if let Some(name) = unknown.field_with_value() {
         return Err(doubt(format!(
             "another build has stored the field `{name}`, which a value of this size or form cannot keep: use a build that has the field"

@@ -60,8 +60,8 @@ impl<'a> Namer<'a> {
             }
         };
         let name_bytes = self.name_bytes + named.as_ref().map_or(0, size).saturating_sub(size(&plain));
-        // Only a message that reads back unchanged has the same hash again.
-        let takes_hash = named.is_some() && self.layout_bytes > NAME_BYTES_MAX;
+        // Only a message that reads back unchanged has the same hash again. A hash would hide a register's fields from its next write.
+        let takes_hash = named.is_some() && self.layout_bytes > NAME_BYTES_MAX && !plain.is::<Put>();
         let stored = match named {
             Some(named) if name_bytes <= NAME_BYTES_MAX => {
                 self.name_bytes = name_bytes;
@@ -77,14 +77,10 @@ impl<'a> Namer<'a> {
         Ok(self.attach(stored, &layout))
     }
 
-    /// The write of a register needs its outline even without names.
+    /// The write of a register needs its outline even without names. A turn that has no room for that fails as too large.
     fn with_outline(&mut self, plain: Tagged, named: &Tagged) -> Tagged {
         let Some(outlined) = with_keep_only(named) else { return plain };
-        let outline_bytes = self.outline_bytes + size(&outlined) - size(&plain);
-        if outline_bytes > NAME_BYTES_MAX {
-            return plain;
-        }
-        self.outline_bytes = outline_bytes;
+        self.outline_bytes += size(&outlined) - size(&plain);
         outlined
     }
 
@@ -148,5 +144,5 @@ pub(super) fn size(message: &Tagged) -> usize {
 
 /// With the names of the state, an entry still fits into a message of the mesh.
 const NAME_BYTES_MAX: usize = 256 << 10;
-/// As much again for signatures and for outlines, and a hash for each further message that fits into a turn.
+/// Signatures, hashes and outlines beyond this count towards the limit of a turn.
 const LAYOUT_BYTES_MAX: usize = 1 << 20;

@@ -34,6 +34,30 @@ struct Flat {
     old: Old<u8>,
 }
 
+/// Its outline grows with its value.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Branch {
+    #[serde(
+        rename = "the branch on the left, whose long name soon fills the room that a turn has for names"
+    )]
+    left: Option<Box<Self>>,
+    #[serde(
+        rename = "the branch on the right, whose long name soon fills the room that a turn has for names"
+    )]
+    right: Option<Box<Self>>,
+}
+
+fn tree(depth: u8) -> Branch {
+    let branch = || depth.checked_sub(1).map(|depth| Box::new(tree(depth)));
+    Branch { left: branch(), right: branch() }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Contact {
+    label: String,
+    address: String,
+}
+
 fn new<T>(value: T) -> New<T> {
     New { value, limit: Some(900) }
 }
@@ -42,6 +66,7 @@ fn new<T>(value: T) -> New<T> {
 struct Office {
     emails: Map<u8, Old<String>>,
     phones: Map<u8, Old<u64>>,
+    contacts: Map<u8, Contact>,
 }
 
 #[server]
@@ -58,6 +83,17 @@ impl Office {
         for key in ["b", "a"] {
             cx.set_register("plans", key, &Old { value: large_text() });
         }
+    }
+
+    fn set_trees(&self, count: u16, depth: u8, cx: &mut Cx<Self>) {
+        for key in (1..count).map(|number| number.to_string()).chain(["a".to_owned()]) {
+            cx.set_register("plans", &key, &Old { value: tree(depth) });
+        }
+    }
+
+    async fn replace_contact(&mut self) {
+        let Contact { label, .. } = self.contacts.get(&0).await.unwrap();
+        self.contacts.insert(0, Contact { label, address: "eve".to_owned() }).await;
     }
 
     async fn set_phone(&mut self) {
@@ -83,6 +119,7 @@ impl Office {
 struct NewOffice {
     emails: Map<u8, New<String>>,
     phones: Map<u8, New<u64>>,
+    contacts: Map<u8, serde_json::Value>,
 }
 
 #[server]
@@ -90,6 +127,7 @@ impl NewOffice {
     async fn fill(&mut self) {
         self.emails.insert(0, new("ada@example.org".to_owned())).await;
         self.phones.insert(0, new(100)).await;
+        self.contacts.insert(0, serde_json::json!({"label": "work", "address": "ada", "limit": 900})).await;
     }
 
     async fn phone(&self) -> Option<New<u64>> {
@@ -322,6 +360,57 @@ fn a_row_of_numbers_keeps_a_newer_field_only_if_its_turn_has_read_it() {
         site.switch_to(program::<NewOffice>()).await;
         let phone = site.with(async |store| store.kind::<NewOffice>("offices").key("a").phone().await);
         assert_eq!(phone.await?, Some(new(101)));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_row_that_is_read_and_then_gets_another_text_inherits_nothing() {
+    on_build(1, program::<NewOffice>(), async |site| {
+        site.with(async |store| store.kind::<NewOffice>("offices").key("a").fill().await).await?;
+        site.switch_to(program::<Office>()).await;
+        let replaced =
+            site.with(async |store| store.kind::<Office>("offices").key("a").replace_contact().await);
+        assert!(names_the_field(&replaced.await.unwrap_err()));
+        Ok(())
+    });
+}
+
+#[test]
+fn the_last_write_of_a_turn_with_many_outlines_erases_no_field() {
+    with_store(|store| async move {
+        let office = store.kind::<Office>("offices").key("a");
+        set(&store, new(tree(0))).await?;
+        office.set_trees(12, 7).await?;
+        sleep(SECOND).await;
+        assert_eq!(get::<New<Branch>>(&store).await.limit, Some(900));
+        let error = office.set_trees(60, 7).await.unwrap_err();
+        assert!(matches!(error, Error::TooLarge { .. }), "{error}");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_last_write_of_a_turn_with_many_signatures_shows_its_fields_to_another_type() {
+    with_store(|store| async move {
+        store.kind::<Office>("offices").key("a").set_trees(2_200, 0).await?;
+        sleep(SECOND).await;
+        assert_eq!(get::<New<Branch>>(&store).await.value, tree(0));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_value_whose_outline_does_not_fit_erases_no_field() {
+    with_store(|store| async move {
+        let write = || set(&store, Old { value: tree(12) });
+        write().await?;
+        store.registers::<Old<Branch>>("plans").remove("a").await?;
+        set(&store, new(tree(0))).await?;
+        let error = write().await.unwrap_err();
+        assert!(matches!(error, Error::TooLarge { .. }), "{error}");
+        assert!(store.atomically(write()).await.unwrap_err().to_string().contains("plain `set`"));
+        assert_eq!(get::<New<Branch>>(&store).await, new(tree(0)));
         Ok(())
     });
 }

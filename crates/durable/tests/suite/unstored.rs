@@ -19,6 +19,7 @@ use super::one_seed::in_a_world;
 const BUDGETS: Server<Budget> = Server::named("budgets");
 const TEAMS: Server<Team> = Server::named("teams");
 const AUCTIONS: Server<Auction> = Server::named("auctions");
+const DOORS: Server<Door> = Server::named("doors");
 const CARTS: Server<Cart> = Server::named("carts");
 
 #[derive(Default, Serialize, Deserialize, Wire)]
@@ -61,6 +62,35 @@ impl Team {
 }
 
 #[derive(Default, Serialize, Deserialize, Wire)]
+struct Door {
+    keypad: Keypad,
+}
+
+/// Its skipped field fits into its padding.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct Keypad {
+    code: u64,
+    is_lit: bool,
+    #[serde(skip)]
+    presses: u8,
+}
+
+#[server]
+impl Door {
+    fn press(&mut self) -> Result<(), u8> {
+        self.keypad.presses += 1;
+        Err(self.keypad.presses)
+    }
+
+    fn close_later(&self, cx: &mut Cx<Self>) {
+        cx.cast_after(30 * SECOND, DoorClose {});
+    }
+
+    #[cast]
+    fn close(&self) {}
+}
+
+#[derive(Default, Serialize, Deserialize, Wire)]
 struct Auction {
     bids: Vec<Bid>,
     history: Log<u8>,
@@ -68,7 +98,7 @@ struct Auction {
     watchers: Vec<ReplyTo<u64>>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 struct Bid {
     cents: u64,
     is_final: bool,
@@ -131,6 +161,7 @@ fn with_store<F: Future<Output = sim::Result> + Send + 'static>(test: fn(Arc<Sto
         BUDGETS.declare(&member, Kind::default())?;
         TEAMS.declare(&member, Kind::default())?;
         AUCTIONS.declare(&member, Kind::default())?;
+        DOORS.declare(&member, Kind::default())?;
         CARTS.declare(&member, Kind::new(first_cart).idle(SECOND))?;
         let store = member.open(shards(2)).await?;
         store.ready(30 * SECOND).await?;
@@ -160,6 +191,16 @@ fn an_err_undoes_the_change_of_a_nested_skipped_field_also_while_a_timer_runs() 
         assert_eq!([team.spend(5_000).await?, team.spend(100).await?], [Err(()), Ok(100)]);
         team.start_timer().await?;
         assert_eq!([team.spend(5_000).await?, team.spend(100).await?], [Err(()), Ok(200)]);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_err_undoes_the_change_of_a_skipped_field_that_only_a_comparison_shows() {
+    with_store(|store| async move {
+        let door = store.get(DOORS).key("front");
+        door.close_later().await?;
+        assert_eq!([door.press().await?, door.press().await?], [Err(1), Err(1)]);
         Ok(())
     });
 }

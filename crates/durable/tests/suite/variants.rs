@@ -314,3 +314,73 @@ fn a_decimal_does_not_round_a_small_float() {
         assert_eq!(read(float), decimal.map(Either::<bool, _>::Second));
     }
 }
+
+#[test]
+fn a_decimal_does_not_round_a_long_text() {
+    fn read<T: Serialize + serde::de::DeserializeOwned>(text: &str) -> Option<T> {
+        let (value, ignored) = cbor::decode::<(T, Decimal)>(&cbor::encode(&(text, "1")).unwrap()).ok()?;
+        ignored.check_numbers(&value).ok().map(|()| value.0)
+    }
+    for (text, decimal) in [
+        ("0.0000000000000000000000000001", Some(Decimal::new(1, 28))),
+        ("1.000000000000000000000000000000000", Some(Decimal::ONE)),
+        ("-7.9228162514264337593543950335", Some(Decimal::from_parts(!0, !0, !0, true, 28))),
+        ("0.00000000000000000000000000015", None),
+        ("-9.0000000000000000000000000001", None),
+        ("123456789012345.123456789012345678", None),
+        ("1.00000000000000000000000000001e2", None),
+        ("1.5e-28", None),
+        ("15E-29", None),
+        ("1.5e-27", Some(Decimal::new(15, 28))),
+    ] {
+        assert_eq!(read(text), decimal, "{text}");
+        assert_eq!(read(text), decimal.map(Either::<bool, _>::Second), "{text}");
+        assert_eq!(read(text), Some(Either::<bool, _>::Second(text.to_owned())));
+    }
+}
+
+#[test]
+fn a_variant_deep_in_a_row_or_a_value_of_a_workflow_is_kept_or_rejected() {
+    #[derive(Serialize, Deserialize)]
+    struct Phone(String);
+
+    for (sample, item) in samples().into_iter().enumerate() {
+        let row = (1, vec![Some(item)]);
+        match durable::write_value(&row, Form::Readable) {
+            Ok(stored) => assert_eq!(row, cbor::decode(&stored).unwrap().0),
+            Err(error) => assert!(sample >= 3 && error.contains("narrower variant"), "{error}"),
+        }
+    }
+    let phones = vec![Either::<String, _>::Second(Phone("1".to_owned()))];
+    assert!(durable::write_value(&phones, Form::Readable).unwrap_err().contains("narrower variant"));
+}
+
+build!(long_floats, Either<bool, f64>);
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+#[wire(tag = "shop")]
+struct Moving {
+    rows: Map<u8, Either<bool, f32>>,
+}
+
+#[durable::macros::server]
+impl Moving {
+    async fn drain(&mut self) -> Vec<(u8, Either<bool, f32>)> {
+        self.rows.drain(1).await
+    }
+}
+
+#[test]
+fn draining_a_map_rounds_no_number() {
+    use long_floats::ShopMethods as _;
+    on_build(1, long_floats::program(), async |site| {
+        site.with(async |store| {
+            long_floats::shop(&store, false).set(Either::Second(52.520_006_6), false).await
+        })
+        .await?;
+        site.switch_to(Arc::new(|app| Ok(app.spawn("shops", Kind::<Moving>::default()).map(drop)?))).await;
+        let drained = site.with(async |store| store.kind::<Moving>("shops").key("false").drain().await).await;
+        assert!(matches!(drained, Err(durable::Error::UnreadableState { .. })), "{drained:?}");
+        Ok(())
+    });
+}

@@ -11,7 +11,9 @@ use super::Tree;
 pub(crate) enum Place {
     /// The whole state of a key or input of a run. It is always the same one.
     State,
-    /// The whole value of a row that the turn has read, a register or an entry of a map. Its key names it.
+    /// The whole value of a register. Its key names it, unless it changes a name and keeps nothing.
+    Register,
+    /// The whole value of a row that the turn has read, or of an entry of a map. Its key names it, together with its own names.
     Value,
     /// In a field or a list, or a row that is overwritten unread.
     Nested,
@@ -104,7 +106,7 @@ pub(super) fn compare(old: &Fields, new: &Fields, place: Place, typed: &Typed) -
     let shares = has(&kept, Role::Name) || has(&kept, Role::Quantity);
     let common = old.iter().filter(|(name, _)| now.contains_key(name)).count();
     let is_other_variant = has(&changed, Role::Choice) && common < old.len().min(new.len());
-    if is_other_variant || (has(&changed, Role::Name) && !(place == Place::Value && shares)) {
+    if is_other_variant || (has(&changed, Role::Name) && !(place == Place::Register && shares)) {
         return Identity::Other;
     }
     let has_other_part = |(name, value): &&(Tree, Tree)| match (value, now.get(name)) {
@@ -119,7 +121,7 @@ pub(super) fn compare(old: &Fields, new: &Fields, place: Place, typed: &Typed) -
         }
     };
     let is_same = match place {
-        Place::Value => shares || !changed.iter().any(has_other_part),
+        Place::Register | Place::Value => shares || !changed.iter().any(has_other_part),
         _ => has(&kept, Role::Name) || changed.iter().all(is_continued),
     };
     if is_same { Identity::Same } else { Identity::Unclear }
