@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from clusterluck import CallFailed, Durable, Error, Log, Map
+from clusterluck import CallFailed, Durable, Error, Log, Map, Turn
 from clusterluck._unknown import Unknown
 from conftest import NodeOf
 
@@ -188,6 +188,37 @@ def test_a_register_keeps_the_fields_that_its_writer_lacks(node_of: NodeOf, tmp_
         old.set("a", Item(4), if_version=new.get("a").version)
         old.set("a", Item(5), if_version=old.get("a").version)
         assert new.get("a").value == NewItem(5, "red")
+
+
+@pytest.mark.parametrize("has_type", [True, False])
+def test_a_handler_keeps_the_fields_of_a_register(node_of: NodeOf, tmp_path: Path, has_type: bool) -> None:
+    @dataclass
+    class Shop:
+        def restock(self, turn: Turn) -> None:
+            if has_type:
+                turn.set_register("stock", "blind", Item(2), of=Item)
+            else:
+                assert node.registers("stock", Item).get("read").value == Item(1)
+                turn.set_register("stock", "read", Item(2))
+
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
+        shops, stock = node.serve_durable("shops", Shop), node.registers("stock", NewItem)
+        stock.set("blind" if has_type else "read", NewItem(1, "red"), timeout=PATIENCE)
+        changes = stock.watch()
+        shops["a"].call("restock", timeout=PATIENCE)
+        assert getattr(next(changes), "value", None) == NewItem(2, "red")
+
+
+def test_a_value_under_a_key_inherits_nothing_if_a_text_has_changed() -> None:
+    @dataclass
+    class Contact:
+        label: str
+        address: str
+
+    unknown = Unknown()
+    unknown.read({"label": "work", "address": "ada", "is_verified": True}, Contact)
+    with pytest.raises(Error, match="`is_verified`"):
+        unknown.restore(Contact("work", "eve"))
 
 
 def test_a_first_state_is_stored_if_it_has_the_time_or_one_of_few_values(deploy: Deploy) -> None:

@@ -51,11 +51,16 @@ class Turn:
     """
 
     def __init__(
-        self, key: str, kind: str, kinds: Mapping[str, "HostedKind"], is_abandoned: Callable[[], bool] = lambda: False
+        self,
+        key: str,
+        kind: str,
+        kinds: Mapping[str, "HostedKind"],
+        is_abandoned: Callable[[], bool] = lambda: False,
+        read_register: Callable[[tuple[str, str]], str] | None = None,
     ) -> None:
         self.key = key
         """The server's key."""
-        self._kind, self._kinds = kind, kinds
+        self._kind, self._kinds, self._read_register = kind, kinds, read_register
         self._effects: list[dict[str, object]] = []
         self._is_deleted = False
         self._has_returned, self._is_abandoned = False, is_abandoned
@@ -99,9 +104,15 @@ class Turn:
         """Casts a message to another durable server, where it takes effect exactly once and in order."""
         self._add("send", [kind, key, self._message(kind, message, value)])
 
-    def set_register(self, registers: str, key: str, value: object) -> None:
-        """Sets a key of the registers of that name, by a message as `send` does."""
-        self._add("register", [registers, key, Write((registers, key), value, Any, None).text])
+    def set_register(self, registers: str, key: str, value: object, *, of: Any = Any) -> None:
+        """Sets a key of the registers of that name, by a message as `send` does.
+
+        `of` is the type of their values. With it the turn reads the register, and keeps the fields that the type lacks.
+        """
+        to = (registers, key)
+        write = Write(to, value, of, None)
+        text = write.merged(self._read_register(to)) if write.must_read and self._read_register else write.text
+        self._add("register", [registers, key, text])
 
     def remove_register(self, registers: str, key: str) -> None:
         """Removes a key of the registers of that name, by a message as `send` does."""

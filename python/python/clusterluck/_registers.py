@@ -55,7 +55,7 @@ _reads = OrderedDict[tuple[str, str], _Read]()
 def remembered(name: str, text: str, of: Any) -> Register[Any]:
     """Like `register`. It remembers the fields that the value's classes lack, for a `Write`."""
     key, plain, version = _values.load(text)
-    unknown = Unknown()
+    unknown = Unknown(is_register=True)
     value = None if version == ABSENT else unknown.read(plain, of, f"the register {key!r}")
     _reads[name, key] = _Read(of, version, unknown, value if unknown else None)
     if len(_reads) > READS_MAX:
@@ -75,7 +75,9 @@ class Write:
             return
         read = _reads.get(to)
         if read is None or not (read.value is value or (read.of, read.version) == (of, version)):
-            self.must_read = of is not Any
+            if of is Any and read is not None and read.unknown and _fits(value, read.of):
+                self._of = read.of
+            self.must_read = self._of is not Any
         elif read.unknown:
             self.text = read.unknown.restore(value)
 
@@ -84,9 +86,17 @@ class Write:
         _, plain, version = _values.load(stored)
         if version == ABSENT:
             return self.text
-        unknown = Unknown()
+        unknown = Unknown(is_register=True)
         try:
             unknown.read(plain, self._of)
         except ValueError:
             return self.text
         return unknown.restore(_values.load(self.text, self._of)) if unknown else self.text
+
+
+def _fits(value: object, of: Any) -> bool:
+    try:
+        _values.dump_as(value, of)
+    except TypeError:
+        return False
+    return True

@@ -20,7 +20,8 @@ class _Key(str):
 class Unknown:
     """The unknown fields of one stored value. They stay with their object, or pass to a changed copy of it."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_register: bool = False) -> None:
+        self._is_register = is_register
         self._fields: _models.UnknownFields = {}
         self._before: dict[Path, Any] = {}
         self.may_be_edited = True
@@ -56,7 +57,8 @@ class Unknown:
             (path,) = removed
             unknown = self._fields[id(removed[path])][1] if id(removed[path]) in self._fields else {}
             has_key = isinstance(path[-1], _Key) if path else self.may_be_edited
-            if all(each is None for each in unknown.values()) or _is_copy(removed[path], added[path], has_key):
+            is_null, is_register = all(each is None for each in unknown.values()), self._is_register and not path
+            if is_null or _is_copy(removed[path], added[path], has_key, is_register):
                 yield removed.pop(path), added.pop(path)
         for old in removed.values():
             if added and id(old) in self._fields:
@@ -67,14 +69,14 @@ class Unknown:
                 )
 
 
-def _is_copy(old: object, new: object, has_key: bool) -> bool:
+def _is_copy(old: object, new: object, has_key: bool, is_register: bool) -> bool:
     """Whether `new` stands for the same thing. Its key, its `id` or its texts must name it."""
     fields = {name: getattr(old, name) for name in _types.field_names(type(old)) or ()}
     kept = {name: value for name, value in fields.items() if value == getattr(new, name)}
     if fields.get("id") is not None:
         return "id" in kept
     if any(_may_name(name, value) for name, value in fields.items() if name not in kept):
-        return has_key and any(value and not isinstance(value, bool | Enum) for value in kept.values())
+        return is_register and any(value and not isinstance(value, bool | Enum) for value in kept.values())
     if has_key or any(_may_name(*field) for field in kept.items()):
         return True
     return all(value is None or isinstance(value, bool) for name, value in fields.items() if name not in kept)
