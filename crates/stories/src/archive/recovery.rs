@@ -15,7 +15,7 @@ use crate::health::check_healing;
 /// Returns the archive as it was when the disks were lost.
 pub(super) async fn lose_quorum(load: &Load, stage: &Stage) -> sim::Result<MemoryObjects> {
     let world = &load.world;
-    check_healing(world, &stage.nodes, HEALING).await?;
+    repair_latent_damage(world, stage).await?;
     let members = stage.nodes.names();
     let status = stage.nodes.on(&members[0], |store| async move { store.status() }).await?;
     let shard = world.random().sample(status.ok_or("a node has no store")?.shards, 1).remove(0);
@@ -45,6 +45,18 @@ pub(super) async fn lose_quorum(load: &Load, stage: &Stage) -> sim::Result<Memor
     begin_split(stage, &survivors[0], &shard).await?;
     world.run_for(UPLOADED_WITHIN).await;
     Ok(before)
+}
+
+/// Some damage of a journal shows only at a start. Beside two lost disks, it would take a shard's last replica.
+async fn repair_latent_damage(world: &World, stage: &Stage) -> sim::Result {
+    check_healing(world, &stage.nodes, HEALING).await?;
+    for node in stage.nodes.names().iter().filter(|node| world.was_damaged(node)) {
+        world.kill(node);
+        world.restart(node);
+        world.run_for(SECOND).await;
+        check_healing(world, &stage.nodes, HEALING).await?;
+    }
+    Ok(())
 }
 
 /// Two nodes with a replica of the shard, its leader first. The founder is spared, because it might found another store.

@@ -47,6 +47,7 @@ fn backups_under_load_restore_into_another_size_with_each_payment_once() {
                         assert_eq!(contents.keys, 8);
                         *messages.lock().unwrap() += contents.messages;
                     }
+                    #[expect(deprecated, reason = "the restored store has no app")]
                     Ok(open(App::new(), builder).await?.spawn("accounts", Account::new)?)
                 }
             };
