@@ -62,7 +62,8 @@ const BANS: &[Ban] = &[
     },
     Ban {
         files: |file| {
-            file.crate_name().is_some_and(|name| name != "cli") && !file.path.ends_with("src/main.rs")
+            let is_program = file.path.ends_with("src/main.rs") || file.path.contains("/tests/");
+            file.crate_name().is_some_and(|name| name != "cli") && !is_program
         },
         words: &["print!(", "println!(", "eprint!(", "eprintln!("],
         comments: false,
