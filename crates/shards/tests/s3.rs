@@ -14,7 +14,7 @@ use std::time::Duration;
 use netkernel::host::time_of_day;
 use netkernel::{Config, Insecure, Kernel, Net};
 use shards::{Archive, ArchiveError, Settings};
-use testkit::{S3Server, eventually, this_test};
+use testkit::{S3Server, eventually, poll_pause, this_test};
 
 use crate::store::Node;
 
@@ -111,8 +111,9 @@ async fn back_up_and_restore(folder: &Path) {
     .await;
     node.put("tea", 2, "matcha").await.unwrap();
     let mut objects_max = 0;
-    for round in 0.. {
-        assert!(round < 100, "no segments are merged");
+    let began = tokio::time::Instant::now();
+    loop {
+        assert!(began.elapsed() < Duration::from_secs(600), "no segments are merged");
         version += 1;
         node.put("other", version, "later").await.unwrap();
         let objects = archive.history().await.unwrap().verify(drop).await.unwrap().objects;
@@ -120,7 +121,7 @@ async fn back_up_and_restore(folder: &Path) {
             break;
         }
         objects_max = objects;
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        tokio::time::sleep(poll_pause(began.elapsed())).await;
     }
     node.host.abort();
 

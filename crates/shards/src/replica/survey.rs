@@ -120,7 +120,7 @@ impl<'a> Surveyor<'a> {
             self.merge(group).await;
         }
         if let Err(error) = self.verify().await {
-            tracing::warn!(%error, "an object of the archive cannot be verified");
+            tracing::warn!(error = error.to_string(), "an object of the archive cannot be verified");
             self.scrub_at = Instant::now() + RECHECK_PERIOD;
         }
     }

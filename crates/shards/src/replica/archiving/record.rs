@@ -131,7 +131,7 @@ impl Search {
             }
         };
         if place == Place::Missing && state.place != place {
-            tracing::error!(archive = archive.to_string(), "this location {MISSING}");
+            tracing::error!(error = format!("{archive} {MISSING}"), "the archive is missing");
         }
         state.place = place;
         self.changed.notify_waiters();
