@@ -133,6 +133,7 @@ pub(crate) fn plan(
     let entries = || facts.all().map(|operation| (operation.place, operation.entry));
     planner.judge(entries().filter(|(_, entry)| entry.sort != Sort::Value))?;
     planner.check_overtaken()?;
+    planner.check_reversed()?;
     planner.prepare_signals();
     planner.judge(history.signals())?;
     planner.deadlines = planner.repeated_deadlines();
@@ -206,6 +207,7 @@ impl<'a> Planner<'a> {
             // A wait has an entry only if it was cancelled.
             Sort::Sleep | Sort::Wait if is_void => Fate::Repeated,
             Sort::Sleep if operation.is_some_and(|sleep| self.may_have_fallback(sleep)) => Fate::Kept,
+            Sort::Sleep if operation.is_some_and(|sleep| self.may_have_kept_loser(sleep)) => Fate::Kept,
             Sort::Sleep if self.failures.reactions.contains(&place) && !is_handled => Fate::Repeated,
             Sort::Sleep if self.is_late(place) => Fate::Repeated,
 

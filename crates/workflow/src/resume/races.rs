@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::facts::{Facts, Operation};
 use super::names::{FAILED, exact};
 use super::{Fate, Planner};
+use crate::format::journal::Sort;
 
 impl<'a> Planner<'a> {
     /// The operations that had ended in a branch that a kept timeout or failure drops, each with that winner. It wins again before they can run.
@@ -31,6 +32,32 @@ impl<'a> Planner<'a> {
             winner.entry.name,
             exact(winner.entry),
             exact(operation.entry)
+        ))
+    }
+
+    /// Whether a sleep may have dropped a child whose later failure stays. If the sleep began again, that failure would win the race.
+    /// Only an ending records which timeout has dropped a child.
+    pub(super) fn may_have_kept_loser(&self, sleep: &Operation<'_>) -> bool {
+        let kept = self.failures.handled.range(sleep.place..).filter(|place| !self.cut.contains(place));
+        let mut kept = kept.filter_map(|place| self.facts.operations.get(place));
+        self.facts.ending.is_none()
+            && kept.any(|child| {
+                child.entry.sort == Sort::Child && child.has_raced(sleep) && !self.is_repeated(child)
+            })
+    }
+
+    /// Asks before such a sleep is retried as a timeout.
+    pub(super) fn check_reversed(&self) -> Result<(), String> {
+        let mut retried = self.failures.retried.iter().filter_map(|place| self.facts.operations.get(place));
+        let reversed = retried.find(|sleep| {
+            let is_timeout = sleep.entry.sort == Sort::Sleep && sleep.entry.result.is_ok();
+            is_timeout && !self.choices.blames(sleep.entry) && self.may_have_kept_loser(sleep)
+        });
+        let Some(sleep) = reversed else { return Ok(()) };
+        let exact = exact(sleep.entry);
+        Err(format!(
+            "it is not known whether it has handled the timeout `{}`: if so, give `keep {exact}`; otherwise give `repeat {FAILED}{exact}`",
+            sleep.entry.name
         ))
     }
 

@@ -139,6 +139,31 @@ fn a_child_that_a_kept_timeout_drops_is_not_listed() {
     });
 }
 
+#[test]
+fn an_old_journal_asks_before_the_kept_failure_of_a_child_overtakes_its_timeout() {
+    async fn joined(wf: Workflow, Outside { ran, flows, .. }: Outside, depth: u64) -> Outcome {
+        if depth == 1 {
+            wf.uncancellable(wf.sleep("work", 9 * SECOND)).await?;
+            return Err("sold out".into());
+        }
+        let optional = async {
+            match wf.timeout("limit", 5 * SECOND, wf.child("order", &flows, &1)).await {
+                Err(failure) if failure.is_timeout() => Ok(String::new()),
+                ordered => ordered,
+            }
+        };
+        let (shipped, ordered) = tokio::join!(act(&wf, &ran, "ship"), optional);
+        shipped.and(ordered)
+    }
+    at(3, joined, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        let choices = Resume::new().keep("order#1");
+        assert_refused(site.resume("a", choices.clone()).await, "`keep limit#1`");
+        assert_eq!(site.resume("a", choices.keep("limit#1")).await?.repeated, ["ship"]);
+        Ok(site.result("a").await.map(drop)?)
+    });
+}
+
 /// Only a second charge has an undo action. With the input 0 there is none, and with 2 a check precedes each.
 async fn deposit(wf: Workflow, Outside { ran, .. }: Outside, form: u64) -> Outcome {
     let saga = wf.saga();
