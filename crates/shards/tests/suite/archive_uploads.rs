@@ -187,7 +187,7 @@ impl Event {
                     .site
                     .nodes
                     .on(node, |node| async move { node.host.split(0, 1, 5 * SECOND).await })
-                    .await??
+                    .await??;
             }
             Self::FewerCopies => {
                 store.set_copies(1).await?;
