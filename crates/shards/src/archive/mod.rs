@@ -166,7 +166,7 @@ impl RefUnwindSafe for Archive {}
 const KEEP: Duration = Duration::from_secs(7 * 86_400);
 const KEEP_MAX: Duration = Duration::from_secs(100 * 366 * 86_400);
 const EMPTIED: &str =
-    "it has become empty: mount its volume, or run `clusterluck durable switch-archive` to begin anew";
+    "it has become empty: mount its volume, or run `clusterluck durable switch-archive` for a new archive";
 /// The requests that a reader or a deletion has in flight.
 const REQUESTS_AT_ONCE: usize = 8;
 

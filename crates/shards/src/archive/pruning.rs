@@ -44,8 +44,9 @@ impl History {
         let sources = point.and_then(|point| self.sources(point)).unwrap_or_default();
         let obsolete = Vec::from_iter(self.groups.keys().filter_map(|group| self.obsolete(*group, &sources)));
         for &source in &sources {
-            let replaces =
-                |it: &Obsolete| self.heir(it.group, &sources).is_some_and(|heir| heir.group == source.group);
+            let replaces = |it: &Obsolete| {
+                self.successor(it.group, &sources).is_some_and(|successor| successor.group == source.group)
+            };
             if !obsolete.iter().any(replaces) {
                 continue;
             }
@@ -75,16 +76,16 @@ impl History {
         // The segment with which a child opens is never merged, so no listing misses it.
         let is_abandoned = group.depths.is_empty()
             && self.generations(id.shard).any(|(other, _)| other.generation > id.generation);
-        let is_replaced_by = |heir: Source| {
+        let is_replaced_by = |successor: Source| {
             // A child whose split a recovery has undone may be needed by another recovery, and then goes on.
-            let has_ended = group.newest.is_none_or(|newest| newest.stamp < heir.chain.from);
-            heir.group.generation > id.generation && (heir.group.shard == id.shard || has_ended)
+            let has_ended = group.newest.is_none_or(|newest| newest.stamp < successor.chain.from);
+            successor.group.generation > id.generation && (successor.group.shard == id.shard || has_ended)
         };
-        let (images_before, segments_before) = match self.heir(id, sources) {
+        let (images_before, segments_before) = match self.successor(id, sources) {
             Some(Source { group, chain, .. }) if group == id => {
                 (chain.image.base, chain.image.last.index.min(chain.image.base + 1))
             }
-            heir if is_abandoned || heir.is_some_and(is_replaced_by) => {
+            successor if is_abandoned || successor.is_some_and(is_replaced_by) => {
                 (u64::MAX, group.segment_ends().map_or(0, |(_, last)| last + 1))
             }
             _ => return None,
@@ -96,7 +97,7 @@ impl History {
     }
 
     /// The source that has the keys of a group: that of its shard, or else of the nearest ancestor.
-    fn heir(&self, group: GroupId, sources: &[Source]) -> Option<Source> {
+    fn successor(&self, group: GroupId, sources: &[Source]) -> Option<Source> {
         let mut line = std::iter::successors(Some(group.shard), |shard| self.store.parent(*shard));
         line.find_map(|shard| sources.iter().find(|source| source.group.shard == shard).copied())
     }
