@@ -4,6 +4,7 @@ mod buffered;
 mod compound;
 mod decoder;
 mod deserializer;
+mod rounding;
 mod untagged;
 
 use std::any::type_name;
@@ -16,8 +17,9 @@ use self::buffered::StandIns;
 pub(crate) use self::buffered::is_buffer;
 use self::decoder::{Decoder, LIST, MAP, ReadValue, TEXT};
 use super::grown::FirstField;
-use super::outline::Outline;
-use super::{BREAK, Error, Form, Ignored, SOME, unmarked};
+use super::outline::{Outline, Part, Reading};
+use super::{BREAK, Error, Form, Ignored, NULL, SOME, unmarked};
+use crate::remote::compact::{hash, mix};
 
 /// Decodes a whole value, and reports what its type has ignored.
 ///
@@ -28,6 +30,15 @@ pub fn decode<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, Ignored), Error> {
     let mut decoder = Decoder::new(cbor);
     let value = read(&mut decoder, |decoder| T::deserialize(decoder))?;
     Ok((value, decoder.ignored))
+}
+
+/// Decodes a whole value. Unlike [`Ignored::check_numbers`], it finds a rounded number without `Serialize`.
+///
+/// # Errors
+///
+/// As for [`decode`], and if a flattened, tagged or untagged part would round a number.
+pub fn decode_exact<T: DeserializeOwned>(cbor: &[u8]) -> Result<T, Error> {
+    read_exact(&mut Decoder::new(cbor))
 }
 
 /// Like [`decode`], and also reads the value of a newtype as the first field of a struct whose other fields have defaults.
@@ -61,10 +72,10 @@ pub fn decode_grown<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, Ignored), Er
 ///
 /// # Errors
 ///
-/// As for [`decode`].
+/// As for [`decode`], and if such a part would round a number.
 pub fn decode_noting_hash_order<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, bool), Error> {
     let mut decoder = Decoder { has_hash_order: Some(false), ..Decoder::new(cbor) };
-    let value = read(&mut decoder, |decoder| T::deserialize(decoder))?;
+    let value = read_exact(&mut decoder)?;
     Ok((value, decoder.has_hash_order == Some(true)))
 }
 
@@ -80,6 +91,74 @@ pub fn outline_of<T: DeserializeOwned>(cbor: &[u8]) -> Option<Outline> {
     let mut outline = *decoder.outline?;
     outline.depends_on_form = decoder.was_asked.get();
     Some(outline)
+}
+
+/// A field with a value that its struct in the outline lacks. It also reads a value that is too deep to be read without its type.
+///
+/// # Errors
+///
+/// The bytes are malformed, or too deep for any type.
+pub fn field_beyond<'a>(outline: &Outline, cbor: &'a [u8]) -> Result<Option<&'a str>, Error> {
+    field_beyond_part(outline.whole(), &mut Decoder::new(unmarked(cbor)))
+}
+
+fn field_beyond_part<'a>(
+    part: Option<Part<'_>>,
+    decoder: &mut Decoder<'a>,
+) -> Result<Option<&'a str>, Error> {
+    let major = decoder.major();
+    let (part, length) = match (part.filter(|part| part.reading() != Reading::Untyped), major) {
+        (Some(part), Some(LIST)) => (part, Array::len(decoder)),
+        (Some(part), Some(MAP)) => (part, Map::len(decoder)),
+        _ => return IgnoredAny::deserialize(decoder).map(|_| None),
+    };
+    let length = length.map_err(|_| Error::new("a length is malformed"))?;
+    for position in 0..length.unwrap_or(usize::MAX) {
+        if length.is_none() && decoder.skip(&[BREAK]) {
+            break;
+        }
+        let inner = if major == Some(LIST) {
+            part.element(position)
+        } else {
+            let name = texts(decoder.rest).next().unwrap_or_default();
+            IgnoredAny::deserialize(&mut *decoder)?;
+            let inner = part.entry(name);
+            if inner.is_none() && part.reading() == Reading::Struct && !decoder.rest.starts_with(&[NULL]) {
+                return Ok(Some(name));
+            }
+            inner
+        };
+        if let Some(name) = decoder.inner(|decoder| field_beyond_part(inner, decoder))? {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
+fn read_exact<T: DeserializeOwned>(decoder: &mut Decoder<'_>) -> Result<T, Error> {
+    let cbor = unmarked(decoder.rest);
+    let deserialize: ReadValue<T> = |decoder| {
+        decoder.suspects = Some(Vec::new());
+        T::deserialize(decoder)
+    };
+    let value = read(decoder, deserialize)?;
+    let Some(suspects) = decoder.suspects.take().filter(|suspects| !suspects.is_empty()) else {
+        return Ok(value);
+    };
+    let trial = |bytes: &[u8]| {
+        let mut again = Decoder { stand_ins: decoder.stand_ins.clone(), ..Decoder::new(bytes) };
+        let fits = again.whole(decoder.ignored.form, deserialize).is_ok();
+        (fits, bytes.len() - again.rest.len())
+    };
+    let mut search = rounding::Search {
+        cbor,
+        suspects: suspects.into_iter().map(|bytes_to_end| cbor.len() - bytes_to_end).collect(),
+        has_recovered: decoder.ignored.has_recovered,
+        read: &trial,
+        spent_bytes: 0,
+    };
+    let of_type = mix(hash(type_name::<T>().as_bytes()), decoder.ignored.form as u64);
+    if search.finds_rounded(of_type) { Err(Error::rounded(type_name::<T>())) } else { Ok(value) }
 }
 
 /// Leaves `decoder` with what the last attempt has noticed.

@@ -30,14 +30,15 @@ use bytes::Bytes;
 use netcore::input::quote::shortened;
 
 pub(crate) use self::decode::is_buffer;
-#[doc(hidden)]
-pub use self::decode::outline_of;
 pub use self::decode::{decode, decode_grown, decode_noting_hash_order};
+#[doc(hidden)]
+pub use self::decode::{decode_exact, field_beyond, outline_of};
 #[doc(hidden)]
 pub use self::encode::encode_unread;
 pub use self::encode::{encode, encode_as, encode_sorted};
 #[doc(hidden)]
 pub use self::marks::{Marked, with_marks};
+pub(crate) use self::numbers::{has_decimal, is_long_decimal};
 #[doc(hidden)]
 pub use self::order::fingerprint;
 pub(crate) use self::order::{exact_length, is_hashed, needs_sorting, sort_items};
@@ -195,6 +196,13 @@ impl Error {
     fn other_variant(type_name: &str) -> Self {
         let name = shortened(type_name.trim_start_matches('&'));
         Self(Box::new((Vec::new(), format!("`{name}` {OTHER_VARIANT}"))))
+    }
+
+    #[cold]
+    pub(crate) fn rounded(type_name: &str) -> Self {
+        Self::new(format_args!(
+            "a number would be rounded to a float or a `Decimal` in `{type_name}`: read it as the type that has written it"
+        ))
     }
 
     /// Whether the value would be read as another variant than was written.

@@ -60,7 +60,7 @@ impl Number {
 
 /// Whether a text is a number with more places than a `Decimal` holds. That rounds it, and rejects all other texts that do not fit.
 #[inline]
-pub(super) fn is_long_decimal(text: &str) -> bool {
+pub(crate) fn is_long_decimal(text: &str) -> bool {
     // A short one needs a negative exponent.
     let may_be = || text.len() > DECIMAL_PLACES_MAX || text.contains('-');
     matches!(text.as_bytes(), [b'0'..=b'9' | b'+' | b'-' | b'.', ..]) && may_be() && has_too_many_places(text)
@@ -89,6 +89,15 @@ fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'_').count())
 }
 
+pub(crate) fn has_decimal<T: Serialize>(value: &T) -> bool {
+    let mut has_decimal = false;
+    parts::each(value, &mut |part| has_decimal |= is_decimal(&part)).is_ok() && has_decimal
+}
+
+fn is_decimal(part: &parts::Part) -> bool {
+    part.type_name.contains("rust_decimal::") || part.source.contains("rust_decimal-")
+}
+
 impl Ignored {
     /// Checks the value that was decoded. In a flattened, tagged or untagged part, serde casts any number to a float or a `Decimal`.
     ///
@@ -102,7 +111,7 @@ impl Ignored {
         let mut kept = BTreeSet::new();
         let mut has_decimal = false;
         let walked = parts::each(read, &mut |part| {
-            has_decimal |= part.type_name.contains("rust_decimal::") || part.source.contains("rust_decimal-");
+            has_decimal |= is_decimal(&part);
             kept.extend(part.number.map(|(_, number)| number).filter(|number| !number.is_small()));
         });
         let is_new = |float: Number| kept.contains(&float) && !self.buffered_numbers.contains(&float);
@@ -118,10 +127,7 @@ impl Ignored {
         let has_rounded = self.buffered_numbers.difference(&kept).any(is_rounded)
             || (has_decimal && self.has_lost_long_decimal(read));
         if walked.is_ok() && has_rounded {
-            return Err(Error::new(format_args!(
-                "`{}` would round a number to a float or a `Decimal`: read it as the type that has written it",
-                type_name::<T>()
-            )));
+            return Err(Error::rounded(type_name::<T>()));
         }
         Ok(())
     }

@@ -18,6 +18,8 @@ pub(super) struct Refusals {
     pub(super) has_later_variant: bool,
     /// Those since the last untagged enum began, in the order of its variants.
     pub(super) of_enum: Vec<Refusal>,
+    /// What each type expects that has rejected [`STAND_IN`].
+    pub(super) readers: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -65,6 +67,9 @@ pub(super) fn note_error() {
 pub(super) fn note_unexpected(item: Unexpected<'_>, expected: &dyn Expected, is_for_value: bool) {
     note(|refusals| match item {
         Unexpected::Bytes(bytes) => {
+            if bytes == &STAND_IN[1..] {
+                refusals.readers.push(expected.to_string());
+            }
             refusals.has_later_variant |= bytes == BINARY && refusals.by_strings.contains(BINARY);
             if is_for_value {
                 refusals.by_strings.insert(bytes.to_vec());
@@ -76,6 +81,12 @@ pub(super) fn note_unexpected(item: Unexpected<'_>, expected: &dyn Expected, is_
         }
         _ => {}
     });
+}
+
+/// The decoder itself has rejected an item for this reader.
+#[cold]
+pub(super) fn note_reader(expected: &dyn Expected) {
+    note(|refusals| refusals.readers.push(expected.to_string()));
 }
 
 pub(super) fn note_duplicate() {
@@ -102,3 +113,5 @@ thread_local! {
 
 /// A UUID accepts it.
 pub(super) const BINARY: &[u8] = &[0xFE; 16];
+/// Three bytes in CBOR, which are no number, text, id or compound.
+pub(super) const STAND_IN: &[u8] = b"\x43\xFE\xFD\xFC";

@@ -19,6 +19,7 @@
 
 pub(crate) mod body;
 pub(crate) mod compact;
+pub(crate) mod decimals;
 pub(crate) mod held;
 pub(crate) mod inbox;
 pub(crate) mod monitors;

@@ -16,6 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::compact::{self, Written, mix};
+use super::decimals;
 use crate::cbor::{self, Differ, Error, Form, Ignored, Symmetry};
 use crate::system::System;
 
@@ -85,11 +86,26 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError
     if bytes.starts_with(MARK) { from_named(bytes).map(|(value, _)| value) } else { from_compact(bytes) }
 }
 
+/// Like [`decode`], and fails if the type would round a number.
+#[inline]
+pub(crate) fn decode_exact<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    if bytes.starts_with(MARK) {
+        let (value, ignored) = from_named(bytes)?;
+        ignored.check_numbers(&value)?;
+        return Ok(value);
+    }
+    let (value, long_decimals) = counting_long_decimals(bytes)?;
+    if long_decimals > 0 {
+        decimals::check(&value, long_decimals)?;
+    }
+    Ok(value)
+}
+
 /// Reads a whole message. An unknown field is an error, as it is in postcard, because its handler would ignore it.
 #[inline]
 pub(crate) fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     if !bytes.starts_with(MARK) {
-        return from_compact(bytes);
+        return decode_exact(bytes);
     }
     let (value, ignored) = from_named::<T>(bytes)?;
     ignored.check_numbers(&value)?;
@@ -117,8 +133,13 @@ pub fn as_body(cbor: &[u8]) -> Vec<u8> {
 }
 
 fn from_compact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let (value, rest) = postcard::take_from_bytes(bytes)?;
-    if rest.is_empty() { Ok(value) } else { Err(DecodeError::Surplus(rest.len())) }
+    counting_long_decimals(bytes).map(|(value, _)| value)
+}
+
+#[inline]
+pub(crate) fn counting_long_decimals<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), DecodeError> {
+    let (value, rest) = decimals::take(bytes)?;
+    if rest.bytes == 0 { Ok((value, rest.long_decimals)) } else { Err(DecodeError::Surplus(rest.bytes)) }
 }
 
 /// An earlier release may have sent an array of bytes that begins as the mark does.

@@ -11,7 +11,7 @@ use super::{Mismatch, compare, lost, of_type, record, transcode};
 use crate::cbor::{self, Symmetry};
 use crate::memo::{self, Memo};
 use crate::remote::compact::hash;
-use crate::remote::value;
+use crate::remote::{decimals, value};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -70,7 +70,7 @@ where
 {
     let read = match value::in_body(body) {
         None if signature.is_empty() || is_agreed::<T>(signature) => {
-            value::decode(body).map_err(Failure::from)
+            value::decode_exact(body).map_err(Failure::from)
         }
         None => from_unfamiliar(body, signature, role),
         Some(named) => from_named(body, named, signature, role),
@@ -80,11 +80,12 @@ where
 
 /// Reads a message in postcard whose signature [is agreed](is_agreed). Only an error needs that.
 #[inline]
-pub(crate) fn agreed<'a, T: DeserializeOwned + 'static>(
+pub(crate) fn agreed<'a, T: Serialize + DeserializeOwned + 'static>(
     body: &[u8],
     signature: impl FnOnce() -> &'a [u8],
 ) -> Result<T, Unread> {
-    value::decode(body).map_err(|error| explain(error.into(), signature(), &of_type::<T>(), Role::Message))
+    value::decode_exact(body)
+        .map_err(|error| explain(error.into(), signature(), &of_type::<T>(), Role::Message))
 }
 
 /// Fails if a message is not read because of its type. One with a familiar signature is not decoded for that.
@@ -109,9 +110,10 @@ fn from_unfamiliar<T>(body: &[u8], signature: &[u8], role: Role) -> Result<T, Fa
 where
     T: Serialize + DeserializeOwned + 'static,
 {
-    if let Ok(value) = value::decode::<T>(body)
+    if let Ok((value, long_decimals)) = value::counting_long_decimals::<T>(body)
         && record::layout_of(&value).is_ok_and(|own| agree(signature, &own))
     {
+        decimals::check(&value, long_decimals)?;
         // What a type writes says nothing about what it reads if it has `deserialize_with`.
         if Symmetry::of(&value).is_complete() || agree(signature, &parse(&of_type::<T>())?) {
             memo::insert(&AGREED, (TypeId::of::<T>(), hash(signature)), ());
@@ -144,7 +146,11 @@ where
     T: Serialize + DeserializeOwned + 'static,
 {
     if signature.is_empty() {
-        return Ok(if role == Role::Message { value::decode_whole(body) } else { value::decode(body) }?);
+        return Ok(if role == Role::Message {
+            value::decode_whole(body)
+        } else {
+            value::decode_exact(body)
+        }?);
     }
     let own = of_type::<T>();
     if *own == *signature {

@@ -94,6 +94,7 @@ impl<'de> Decoder<'de> {
     }
 
     fn buffer_item<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        let start = self.rest;
         match (self.major(), self.rest.first().copied()) {
             (Some(BYTES), _) => self.buffer_bytes(visitor),
             (Some(TEXT), Some(marks::HEAD)) => match (self.marked_text()?, &self.stand_ins.text) {
@@ -105,19 +106,26 @@ impl<'de> Decoder<'de> {
                 let text: &str = self.item("`&str`")?;
                 if is_long_decimal(text) {
                     self.ignored.long_decimals.push(text.to_owned());
+                    self.suspect(start);
                 }
                 visitor.visit_borrowed_str(text)
             }
             (Some(UNSIGNED | NEGATIVE), _) | (_, Some(F32 | F64)) => {
-                let start = self.rest;
                 let number = self.number()?;
                 if !number.is_small() {
                     self.ignored.buffered_numbers.insert(number);
+                    self.suspect(start);
                 }
                 self.rest = start;
                 self.untyped(visitor)
             }
             _ => self.untyped(visitor),
+        }
+    }
+
+    fn suspect(&mut self, start: &[u8]) {
+        if let Some(suspects) = &mut self.suspects {
+            suspects.push(start.len());
         }
     }
 

@@ -36,6 +36,8 @@ pub(super) struct Decoder<'de> {
     /// The type of the part that was entered last, unless that is serde's buffer.
     pub(super) holder: Option<&'static str>,
     pub(super) untagged: Vec<Occurrence>,
+    /// The items in serde's buffer that some reader would round, each by the bytes from its start to the end. `None` if nobody asks.
+    pub(super) suspects: Option<Vec<usize>>,
 }
 
 pub(super) type ReadValue<T> = fn(&mut Decoder<'_>) -> Result<T, Error>;
@@ -79,6 +81,7 @@ impl<'de> Decoder<'de> {
             outline: None,
             holder: None,
             untagged: Vec::new(),
+            suspects: None,
         }
     }
 

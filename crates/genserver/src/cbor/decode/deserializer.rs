@@ -15,7 +15,7 @@ use super::decoder::{
 };
 use crate::cbor::numbers::is_long_decimal;
 use crate::cbor::outline::{Outline, Reading, Step};
-use crate::cbor::{Error, Form, NULL, SOME, marks};
+use crate::cbor::{Error, Form, NULL, SOME, marks, refusals};
 
 macro_rules! items {
     ($($method:ident($type:ty) => $visit:ident;)*) => {
@@ -53,7 +53,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     #[inline]
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let text = self.item("`&str`")?;
+        let text = self.item("`&str`").inspect_err(|_| refusals::note_reader(&visitor))?;
         if reads_decimal::<V>() && is_long_decimal(text) {
             return Err(rounded());
         }
@@ -144,14 +144,14 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let mut entries = self.entries(LIST, None)?;
+        let mut entries = self.entries(LIST, None).inspect_err(|_| refusals::note_reader(&visitor))?;
         entries.note_order(type_name::<V::Value>());
         let value = visitor.visit_seq(&mut entries)?;
         entries.end().map(|()| value)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let mut entries = self.entries(MAP, None)?;
+        let mut entries = self.entries(MAP, None).inspect_err(|_| refusals::note_reader(&visitor))?;
         entries.note_order(type_name::<V::Value>());
         let value = visitor.visit_map(&mut entries)?;
         entries.end().map(|()| value)

@@ -1,0 +1,70 @@
+//! Notices when a `Decimal` rounds a text in postcard. With `serde-str` it has the signature of a `String`, so no type differs.
+
+use postcard::de_flavors::{Flavor, Slice};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::cbor::{self, Error};
+
+/// What is known after a value was read.
+pub(super) struct Remainder {
+    pub(super) bytes: usize,
+    /// How many of its texts a `Decimal` would round.
+    pub(super) long_decimals: usize,
+}
+
+#[inline]
+pub(super) fn take<T: DeserializeOwned>(bytes: &[u8]) -> postcard::Result<(T, Remainder)> {
+    let mut deserializer =
+        postcard::Deserializer::from_flavor(Counting { slice: Slice::new(bytes), long_decimals: 0 });
+    let value = T::deserialize(&mut deserializer)?;
+    Ok((value, deserializer.finalize()?))
+}
+
+/// Fails if a value has a `Decimal`, and has lost one of the long texts that it was read from.
+#[cold]
+pub(crate) fn check<T: Serialize + DeserializeOwned>(value: &T, long_decimals: usize) -> Result<(), Error> {
+    if long_decimals == 0 || !cbor::has_decimal(value) {
+        return Ok(());
+    }
+    let mut written = Vec::new();
+    super::compact::append(&mut written, value, false)?;
+    match take::<T>(&written) {
+        Ok((_, kept)) if kept.long_decimals >= long_decimals => Ok(()),
+        _ => Err(Error::rounded(std::any::type_name::<T>())),
+    }
+}
+
+struct Counting<'de> {
+    slice: Slice<'de>,
+    long_decimals: usize,
+}
+
+impl<'de> Flavor<'de> for Counting<'de> {
+    type Remainder = Remainder;
+    type Source = &'de [u8];
+
+    #[inline]
+    fn pop(&mut self) -> postcard::Result<u8> {
+        self.slice.pop()
+    }
+
+    #[inline]
+    fn size_hint(&self) -> Option<usize> {
+        self.slice.size_hint()
+    }
+
+    #[inline]
+    fn try_take_n(&mut self, count: usize) -> postcard::Result<&'de [u8]> {
+        let bytes = self.slice.try_take_n(count)?;
+        if bytes.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'_' | b'e' | b'E')) {
+            self.long_decimals += usize::from(str::from_utf8(bytes).is_ok_and(cbor::is_long_decimal));
+        }
+        Ok(bytes)
+    }
+
+    #[inline]
+    fn finalize(self) -> postcard::Result<Remainder> {
+        Ok(Remainder { bytes: self.slice.finalize()?.len(), long_decimals: self.long_decimals })
+    }
+}
