@@ -1,5 +1,6 @@
 """A deploy, a rollback and an upgrade lose no stored field."""
 
+import asyncio
 import contextlib
 import itertools
 import json
@@ -12,7 +13,8 @@ from typing import Any
 
 import pytest
 
-from clusterluck import CallFailed, Durable, Error, Log, Map, Turn
+from clusterluck import CallFailed, Durable, Error, Log, Map, Turn, aio
+from clusterluck._registers import Write
 from clusterluck._unknown import Unknown
 from conftest import NodeOf
 
@@ -207,6 +209,61 @@ def test_a_handler_keeps_the_fields_of_a_register(node_of: NodeOf, tmp_path: Pat
         changes = stock.watch()
         shops["a"].call("restock", timeout=PATIENCE)
         assert getattr(next(changes), "value", None) == NewItem(2, "red")
+
+
+def test_a_write_without_a_type_has_the_one_that_its_process_has_declared(node_of: NodeOf, tmp_path: Path) -> None:
+    @dataclass
+    class Shop:
+        def restock(self, turn: Turn) -> None:
+            turn.set_register("declared", "a", Item(3))
+
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
+        shops, untyped = node.serve_durable("shops", Shop), node.registers("declared")
+        node.registers("declared", Item)
+        untyped.set("a", {"count": 1, "colour": "red"}, timeout=PATIENCE)
+        untyped.set("a", Item(2), if_version=untyped.get("a").version)
+        changes = untyped.watch()
+        shops["a"].call("restock", timeout=PATIENCE)
+        assert getattr(next(changes), "value", None) == {"count": 3, "colour": "red"}
+
+
+@pytest.mark.parametrize("way", ["set", "part", "aio set", "aio part"])
+def test_a_write_keeps_a_field_that_is_stored_after_its_read(
+    node_of: NodeOf, tmp_path: Path, cookie_file: Path, monkeypatch: pytest.MonkeyPatch, way: str
+) -> None:
+    def merge_and_lose_the_race(write: Write, stored: str) -> str:
+        monkeypatch.setattr(Write, "merged", merged)
+        node.registers("raced").set("a", {"count": 1, "colour": "red"})
+        return merged(write, stored)
+
+    async def write() -> None:
+        async with aio.Client(node.address, cookie_file=cookie_file) as client:
+            old = client.registers("raced", Item)
+            await (old.set("a", Item(2)) if way == "aio set" else client.atomically([old.part("a").set(Item(2))]))
+
+    merged = Write.merged
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
+        node.wait_for_store(PATIENCE)
+        monkeypatch.setattr(Write, "merged", merge_and_lose_the_race)
+        if way == "set":
+            node.registers("raced", Item).set("a", Item(2))
+        elif way == "part":
+            node.atomically([node.registers("raced", Item).part("a").set(Item(2))])
+        else:
+            asyncio.run(write())
+        assert node.registers("raced").get("a").value == {"count": 2, "colour": "red"}
+
+
+def test_an_object_that_was_read_keeps_a_field_that_was_stored_since(node_of: NodeOf, tmp_path: Path) -> None:
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
+        old, untyped = node.registers("edited", Item), node.registers("edited")
+        untyped.set("a", {"count": 1, "colour": "red"}, timeout=PATIENCE)
+        item = old.get("a").value
+        assert item is not None
+        untyped.set("a", {"count": 1, "colour": "red", "size": 9})
+        for _ in range(2):
+            old.set("a", item, idempotency_key="once")
+        assert untyped.get("a").value == {"count": 1, "colour": "red", "size": 9}
 
 
 def test_a_value_under_a_key_inherits_nothing_if_a_text_has_changed() -> None:

@@ -6,10 +6,11 @@ from typing import Any, Generic, TypeVar, overload
 from clusterluck import _native, _reading, _values
 from clusterluck._collections import bounds
 from clusterluck._durable import Missed, change
+from clusterluck._errors import Conflict
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT
 from clusterluck._reading import AsyncReader, StreamEvent
-from clusterluck._registers import Register, Write, expected, remembered
+from clusterluck._registers import Attempts, Register, Write, declare, expected, remembered
 from clusterluck._transactions import RegisterParts, ServerParts
 
 T = TypeVar("T")
@@ -164,6 +165,7 @@ class Registers(Generic[T]):
 
     def __init__(self, store: _native.Store, wait: Wait, name: str, of: Any) -> None:
         self._store, self._wait, self._name, self._of = store, wait, name, of
+        declare(name, of)
 
     async def get(self, key: str) -> Register[T]:
         """Reads a key. It sees every write that has returned before."""
@@ -180,11 +182,20 @@ class Registers(Generic[T]):
         timeout: float = TIMEOUT,
     ) -> int:
         """Sets a key, and returns its new version. Raises `Conflict` if a condition does not hold."""
-        condition, options = expected(if_version, if_absent), (idempotency_key, timeout)
+        condition = expected(if_version, if_absent)
         to = (self._name, key)
         write = Write(to, value, self._of, condition)
-        text = write.merged(await self._wait(self._store.read(to, timeout).begin)) if write.must_read else write.text
-        return int(await self._wait(self._store.put(to, text, condition, options).begin))
+        attempts = Attempts(timeout)
+        while True:
+            stored = await self._wait(self._store.read(to, attempts.timeout).begin) if write.must_read else None
+            text, version = write.request(stored, idempotency_key)
+            job = self._store.put(to, text, version, (idempotency_key, attempts.timeout))
+            try:
+                return int(await self._wait(job.begin))
+            except Conflict:
+                if condition is not None:
+                    raise
+                attempts.repeat()
 
     async def remove(
         self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT

@@ -121,10 +121,16 @@ class Caller(Base):
         return Registers(self, name, of)
 
     @overload
-    def stream(self, name: str, of: type[T], *, after: str | None = None, wait: bool = True) -> Reader[StreamEvent[T]]: ...
+    def stream(
+        self, name: str, of: type[T], *, after: str | None = None, wait: bool = True
+    ) -> Reader[StreamEvent[T]]: ...
     @overload
-    def stream(self, name: str, of: Any = Any, *, after: str | None = None, wait: bool = True) -> Reader[StreamEvent[Any]]: ...
-    def stream(self, name: str, of: Any = Any, *, after: str | None = None, wait: bool = True) -> Reader[StreamEvent[Any]]:
+    def stream(
+        self, name: str, of: Any = Any, *, after: str | None = None, wait: bool = True
+    ) -> Reader[StreamEvent[Any]]: ...
+    def stream(
+        self, name: str, of: Any = Any, *, after: str | None = None, wait: bool = True
+    ) -> Reader[StreamEvent[Any]]:
         """The events of a stream, in order for each key: from the oldest, or `after` an earlier reader's `cursor`.
 
         It waits for new events, or ends after the stored ones without `wait`. Iterating raises `Gap` if events were dropped
@@ -142,7 +148,10 @@ class Caller(Base):
         `executed` says whether it may have committed. `idempotency_key` is as for a call, and also keeps a refusal.
         """
         transaction = Transaction(self._store, parts, idempotency_key, timeout)
-        return transaction.results(run(transaction.job(map(run, transaction.reads))))
+        while True:
+            results = transaction.results(run(transaction.job(map(run, transaction.reads()))))
+            if results is not None:
+                return results
 
     def wait_for_store(self, within: float) -> None:
         """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""
@@ -221,7 +230,9 @@ class Client(Caller):
         super().__init__(connect(), connect)
 
     @classmethod
-    def from_env(cls: type[AnyClient], seeds: str | Iterable[str] | None = None, *, within: float = TIMEOUT) -> AnyClient:
+    def from_env(
+        cls: type[AnyClient], seeds: str | Iterable[str] | None = None, *, within: float = TIMEOUT
+    ) -> AnyClient:
         """Connects as the command line does, by `CLUSTERLUCK_COOKIE_FILE` or `_COOKIE`, `_TLS` and `_RING`.
 
         Without `seeds`, it connects to `CLUSTERLUCK_HOSTNAME` and `_NODE_PORT`, by default 127.0.0.1:7022.

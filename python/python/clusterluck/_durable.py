@@ -6,10 +6,11 @@ from typing import Any, Generic, TypeVar, overload
 
 from clusterluck import _native, _reading, _values
 from clusterluck._collections import bounds
+from clusterluck._errors import Conflict
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT, Base
 from clusterluck._reading import Reader, StreamEvent
-from clusterluck._registers import Register, Write, expected, register, remembered
+from clusterluck._registers import Attempts, Register, Write, declare, expected, register, remembered
 from clusterluck._threads import this_thread
 from clusterluck._transactions import RegisterParts, ServerParts
 
@@ -189,6 +190,7 @@ class Registers(Generic[T]):
 
     def __init__(self, caller: Base, name: str, of: Any) -> None:
         self._caller, self._name, self._of = caller, name, of
+        declare(name, of)
 
     def get(self, key: str) -> Register[T]:
         """Reads a key. It sees every write that has returned before. Raises `CallFailed`, as all methods do."""
@@ -205,11 +207,20 @@ class Registers(Generic[T]):
         timeout: float = TIMEOUT,
     ) -> int:
         """Sets a key, and returns its new version. Raises `Conflict` if a condition does not hold."""
-        condition, options = expected(if_version, if_absent), (idempotency_key, timeout)
+        condition = expected(if_version, if_absent)
         store, to = self._caller._store, (self._name, key)
         write = Write(to, value, self._of, condition)
-        text = write.merged(run(store.read(to, timeout))) if write.must_read else write.text
-        return int(run(store.put(to, text, condition, options)))
+        attempts = Attempts(timeout)
+        while True:
+            stored = run(store.read(to, attempts.timeout)) if write.must_read else None
+            text, version = write.request(stored, idempotency_key)
+            job = store.put(to, text, version, (idempotency_key, attempts.timeout))
+            try:
+                return int(run(job))
+            except Conflict:
+                if condition is not None:
+                    raise
+                attempts.repeat()
 
     def remove(
         self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT

@@ -108,6 +108,7 @@ class Turn:
         """Sets a key of the registers of that name, by a message as `send` does.
 
         `of` is the type of their values. With it the turn reads the register, and keeps the fields that the type lacks.
+        The default is the type that this process has given to `registers`, if exactly one fits the value.
         """
         to = (registers, key)
         write = Write(to, value, of, None)

@@ -9,7 +9,7 @@ from clusterluck import _native, _values
 from clusterluck._errors import CallFailed, Refused
 from clusterluck._keys import Methods
 from clusterluck._quoting import shorten
-from clusterluck._registers import Write, expected, remembered
+from clusterluck._registers import Attempts, Write, expected, remembered
 
 T = TypeVar("T")
 
@@ -78,22 +78,30 @@ class Transaction:
                     f"part {position} is {type(part).__name__}: write `kind.part(key).method(…)`, "
                     f"not `kind[key].method(…)`.{ran}"
                 )
-        self._store, self._options = store, (idempotency_key, timeout)
-        self.reads = [store.read(part._to, timeout) for part in self._parts if part._unmerged]
+        self._store, self._idempotency_key = store, idempotency_key
+        self._attempts = Attempts(timeout)
+
+    def reads(self) -> list[_native.Job]:
         """Of the registers that may have fields which their new values lack."""
+        return [self._store.read(part._to, self._attempts.timeout) for part in self._parts if part._unmerged]
 
     def job(self, stored: Iterable[str]) -> _native.Job:
         """The request. `stored` has the results of `reads`."""
         described, registers = [], iter(stored)
         for part in self._parts:
-            text = part._unmerged.merged(next(registers)) if part._unmerged else part._text
-            described.append((part._verb, part._to, part._tag, text, part._expected))
-        return self._store.atomically(described, self._options)
+            text, version = part._text, part._expected
+            if part._unmerged:
+                text, version = part._unmerged.request(next(registers), self._idempotency_key)
+            described.append((part._verb, part._to, part._tag, text, version))
+        return self._store.atomically(described, (self._idempotency_key, self._attempts.timeout))
 
-    def results(self, outcome: str) -> list[Any]:
-        """The result of each part. Raises `Refused`."""
+    def results(self, outcome: str) -> list[Any] | None:
+        """The result of each part, or `None` if a register has changed since `reads`. Raises `Refused`."""
         position, texts = _values.load(outcome)
         if position is not None:
+            if self._parts[position]._unmerged and self._parts[position]._expected is None:
+                self._attempts.repeat()
+                return None
             error, key = _values.load(texts[0]), "/".join(self._parts[position]._to)
             if isinstance(error, dict) and list(error) == ["Err"]:
                 error = error["Err"]

@@ -166,10 +166,16 @@ class Caller:
         return Registers(self._store(), self._wait, name, of)
 
     @overload
-    def stream(self, name: str, of: type[T], *, after: str | None = None, wait: bool = True) -> AsyncReader[StreamEvent[T]]: ...
+    def stream(
+        self, name: str, of: type[T], *, after: str | None = None, wait: bool = True
+    ) -> AsyncReader[StreamEvent[T]]: ...
     @overload
-    def stream(self, name: str, of: Any = Any, *, after: str | None = None, wait: bool = True) -> AsyncReader[StreamEvent[Any]]: ...
-    def stream(self, name: str, of: Any = Any, *, after: str | None = None, wait: bool = True) -> AsyncReader[StreamEvent[Any]]:
+    def stream(
+        self, name: str, of: Any = Any, *, after: str | None = None, wait: bool = True
+    ) -> AsyncReader[StreamEvent[Any]]: ...
+    def stream(
+        self, name: str, of: Any = Any, *, after: str | None = None, wait: bool = True
+    ) -> AsyncReader[StreamEvent[Any]]:
         """The events of a stream, for `async for`. As `clusterluck.Client.stream`."""
         return _aio_durable.stream(self._wait, self._store().events(name, after, wait), of, after)
 
@@ -178,8 +184,11 @@ class Caller:
     ) -> list[Any]:
         """As `clusterluck.Client.atomically`. A cancelled transaction may still commit, once."""
         transaction = Transaction(self._store(), parts, idempotency_key, timeout)
-        stored = [await self._wait(read.begin) for read in transaction.reads]
-        return transaction.results(await self._wait(transaction.job(stored).begin))
+        while True:
+            stored = [await self._wait(read.begin) for read in transaction.reads()]
+            results = transaction.results(await self._wait(transaction.job(stored).begin))
+            if results is not None:
+                return results
 
     async def wait_for_store(self, within: float) -> None:
         """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""
@@ -238,11 +247,15 @@ class Client(Caller):
         within: float = TIMEOUT,
     ) -> None:
         super().__init__(
-            lambda: _client.Client(seeds, cookie_file=cookie_file, keys_file=keys_file, tls=tls, ring=ring, within=within)
+            lambda: _client.Client(
+                seeds, cookie_file=cookie_file, keys_file=keys_file, tls=tls, ring=ring, within=within
+            )
         )
 
     @classmethod
-    def from_env(cls: type[AnyClient], seeds: str | Iterable[str] | None = None, *, within: float = TIMEOUT) -> AnyClient:
+    def from_env(
+        cls: type[AnyClient], seeds: str | Iterable[str] | None = None, *, within: float = TIMEOUT
+    ) -> AnyClient:
         """As `clusterluck.Client.from_env`: `async with aio.Client.from_env() as luck`."""
         client = cls.__new__(cls)
         Caller.__init__(client, lambda: _client.Client.from_env(seeds, within=within))
