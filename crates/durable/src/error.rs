@@ -172,6 +172,16 @@ impl Error {
         Self::RolledBack { reason: reason.to_string() }
     }
 
+    /// The caller of a transaction has to merge its value with that of this register, and retry. Its text is part of the protocol.
+    pub(crate) fn unmerged(key: &str) -> Self {
+        Self::rolled_back(format_args!("{UNMERGED}{key}"))
+    }
+
+    /// The key of an [`unmerged`](Self::unmerged).
+    pub(crate) fn unmerged_key(&self) -> Option<&str> {
+        if let Self::RolledBack { reason } = self { reason.strip_prefix(UNMERGED) } else { None }
+    }
+
     /// Its text is part of the protocol. A sender of 0.1.4 could not decode a new variant, and retries after this one.
     pub(crate) fn withdrawn() -> Self {
         Self::unavailable("the call was withdrawn before it began")
@@ -274,3 +284,5 @@ impl SpawnError {
 
 /// Part of the protocol. A variant of its own could not be decoded by the callers of 0.1.2.
 const DISK_FULL: &str = "the disks of the shard are full";
+
+const UNMERGED: &str = "the writer has to merge its value with that of the register ";

@@ -43,6 +43,8 @@ pub struct Parts {
     pub(super) parts: Vec<Part>,
     pub(super) declared: Vec<DeclaredTag>,
     pub(super) signatures: Vec<Signatures>,
+    /// The writes that may have to be merged with their registers, by position.
+    pub(super) mergeable: Vec<(usize, Write)>,
 }
 
 /// Encoded replies, in the order of their calls.
@@ -79,6 +81,7 @@ impl Calls for Write {
     type Refusal = Version;
 
     fn add_to(&self, parts: &mut Parts) -> Result<(), Error> {
+        parts.mergeable.extend(self.mergeable().map(|write| (parts.parts.len(), write)));
         self.call()?.add_to(parts)
     }
 

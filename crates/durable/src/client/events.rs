@@ -248,7 +248,7 @@ impl Event<Bytes> {
 
     pub(crate) fn decode<E: DeserializeOwned>(&self, system: &System) -> Result<Event<E>, String> {
         let unreadable = |reason| format!("an event of `{}` cannot be read: {reason}", self.key);
-        let value = system.scope(|| encoding::decode(&self.value)).map_err(unreadable)?;
+        let value = system.scope(|| encoding::decode_exact(&self.value)).map_err(unreadable)?;
         Ok(Event { id: self.id.clone(), key: self.key.clone(), value })
     }
 }

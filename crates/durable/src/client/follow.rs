@@ -70,7 +70,7 @@ impl<T: DeserializeOwned> Follower<T> {
         loop {
             if let Some(value) = self.values.pop_front() {
                 let (number, entry) =
-                    (self.position.number, self.client.system.scope(|| encoding::decode(&value)));
+                    (self.position.number, self.client.system.scope(|| encoding::decode_exact(&value)));
                 self.position.number = number.saturating_add(1);
                 return Ok((number, entry.map_err(|_| encoding::unreadable::<T>())?));
             }

@@ -220,7 +220,7 @@ impl Client {
     /// Sends a transaction to its home, so that it takes effect at most once.
     pub(crate) async fn transact(
         &self,
-        Parts { mut parts, declared, signatures }: Parts,
+        Parts { mut parts, declared, signatures, .. }: Parts,
         idempotency_key: Option<String>,
         callers: Callers,
         deadline: Instant,

@@ -212,7 +212,11 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
             let name = encoding::Tree::Text(String::from_utf8_lossy(name).into_owned());
             Ok((
                 key,
-                if value.is_empty() { encoding::decode(&name.encode()) } else { encoding::decode(value) }?,
+                if value.is_empty() {
+                    encoding::decode(&name.encode())
+                } else {
+                    encoding::decode_exact(value)
+                }?,
             ))
         };
         self.client.system.scope(decode).map_err(|_: String| encoding::unreadable::<(K, V)>())

@@ -19,11 +19,13 @@ use crate::client::call::DurableCall;
 use crate::client::scan::Scan;
 use crate::error::Error;
 use crate::format::encoding::identity::Place;
-use crate::format::encoding::{defaults, forms};
+use crate::format::encoding::outlined::untyped_fields;
+use crate::format::encoding::{decode, defaults, forms};
 use crate::format::refusals::Refusals;
 use crate::format::registers::{Get, KIND_PREFIX, Keep, Put, Register};
 use crate::format::rows::Expiring;
 use crate::format::value_type::ValueType;
+use crate::format::wire::Part;
 use crate::version::Version;
 
 /// Keys with values of one type. Each key is linearizable, and a write is on a quorum of disks when it returns.
@@ -194,7 +196,7 @@ pub struct Write {
 }
 
 /// What a write knows about the type of a value that may have fields.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Typed {
     outline: Outline,
     of: ValueType,
@@ -226,9 +228,33 @@ impl Write {
 
     /// Its reply is the new version, or the one that was not expected.
     pub(crate) fn call(&self) -> Result<DurableCall<Result<Version, Version>>, Error> {
-        let keep = self.typed.as_ref().map(|typed| Keep::ByOutline(typed.outline.clone(), typed.of.build()));
+        let keep = self.typed.as_ref().map(|typed| Keep::OrAsk(typed.outline.clone()));
         let call = self.call_with(keep)?;
         Ok(self.timeout.into_iter().fold(call, DurableCall::timeout))
+    }
+
+    /// A copy, if its value may have fields.
+    pub(super) fn mergeable(&self) -> Option<Self> {
+        let typed = Some(self.typed.clone()?);
+        Some(Self { to: self.to.clone(), put: self.put.clone(), typed, idempotency_key: None, timeout: None })
+    }
+
+    /// Its part of a transaction, merged with the register as it is now. The register `asking` has asked for that.
+    ///
+    /// `None` if its outline is enough, so that a concurrent write causes no retry.
+    pub(super) async fn merged_part(&self, asking: &str, deadline: Instant) -> Result<Option<Part>, Error> {
+        let (Some(Typed { outline, of }), Ok(put)) = (&self.typed, &self.put) else { return Ok(None) };
+        let register = read_untyped(&self.to, deadline).await?;
+        let stored = register.named().and_then(|named| decode(named).ok());
+        let may_ask = self.to.key().is_some_and(|key| key.as_str() == asking)
+            || stored.is_some_and(|stored| !untyped_fields(&stored, outline.whole()).is_empty());
+        let types = put.value.as_ref().zip(register.value.as_ref());
+        let is_same_type = types.is_some_and(|(new, old)| new.tag == old.tag && new.version == old.version);
+        if !may_ask || !is_same_type || put.expected.is_some_and(|expected| expected != register.version) {
+            return Ok(None);
+        }
+        let merged = of.merge(&self.to.client.system, &register, put).map_err(Error::rolled_back)?;
+        self.call_with(Some(Keep::Merged(register.version, merged)))?.part().map(Some)
     }
 
     fn call_with(&self, keep: Option<Keep>) -> Result<DurableCall<Result<Version, Version>>, Error> {

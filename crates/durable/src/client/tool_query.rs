@@ -4,11 +4,12 @@ use std::fmt;
 use std::ops::Bound;
 
 use serde::de::DeserializeOwned;
+use shards::rows::Span;
 
 use super::query::Query;
 use crate::error::Error;
-use crate::format::encoding::Value;
 use crate::format::encoding::tool_keys::{self, Role};
+use crate::format::encoding::{Value, ordered};
 
 /// Which rows a tool wants. The keys are in JSON.
 #[derive(Debug, Clone)]
@@ -28,13 +29,15 @@ pub struct ToolQuery<V> {
     query: Query<Value, V>,
     /// `None` once they are part of the query.
     bounds: Option<JsonBounds>,
+    /// The range in [padded](tool_keys::padded) keys, if that of the query is [wider](tool_keys::widened).
+    exact: Option<Span>,
 }
 
 impl<V: DeserializeOwned> ToolQuery<V> {
     /// `query` has no range, and has not been read.
     #[must_use]
     pub fn new(query: Query<Value, V>, bounds: JsonBounds) -> Self {
-        Self { query, bounds: Some(bounds) }
+        Self { query, bounds: Some(bounds), exact: None }
     }
 
     /// As [`Query::cursor`].
@@ -49,9 +52,9 @@ impl<V: DeserializeOwned> ToolQuery<V> {
     ///
     /// Also [`Error::Invalid`] for a bound of another type than the stored keys.
     pub async fn next(&mut self) -> Result<Option<(Value, V)>, Error> {
-        let Some(bounds) = self.bounds.clone() else { return self.query.next().await };
+        let Some(bounds) = self.bounds.clone() else { return self.next_within().await };
         let mut query = self.narrowed(&bounds, &[])?;
-        let mut row = query.next().await?;
+        let mut row = query.next_within().await?;
         // Usually the first row shows that the bounds are right as they are, and nothing else is read.
         let mut samples = Vec::from_iter(row.as_ref().map(|(key, _)| key.clone()));
         let mut is_right = true;
@@ -60,10 +63,22 @@ impl<V: DeserializeOwned> ToolQuery<V> {
         }
         if !is_right {
             query = self.narrowed(&bounds, &samples)?;
-            row = query.next().await?;
+            row = query.next_within().await?;
         }
-        *self = Self { query, bounds: None };
+        *self = query;
         Ok(row)
+    }
+
+    async fn next_within(&mut self) -> Result<Option<(Value, V)>, Error> {
+        loop {
+            let row = self.query.next().await?;
+            let (Some((key, _)), Some(exact)) = (&row, &self.exact) else { return Ok(row) };
+            // Unlike `encode`, this has no limit that the padding could exceed.
+            let key = ordered::range(&(tool_keys::padded(key)..)).map_err(Error::invalid)?.from;
+            if exact.from <= key && key < exact.until {
+                return Ok(row);
+            }
+        }
     }
 
     /// Adds the stored keys that show the type of a bound. Returns whether the bound is right as it is.
@@ -89,18 +104,32 @@ impl<V: DeserializeOwned> ToolQuery<V> {
         Ok(tool_keys::is_confirmed(json, role, samples))
     }
 
-    fn narrowed(&self, bounds: &JsonBounds, samples: &[Value]) -> Result<Query<Value, V>, Error> {
+    fn narrowed(&self, bounds: &JsonBounds, samples: &[Value]) -> Result<Self, Error> {
         let read = |json: &str, role| tool_keys::read(json, role, samples).map_err(Error::invalid);
         let bound = |bound: &Bound<String>| match bound {
             Bound::Included(json) => read(json, Role::Bound).map(Bound::Included),
             Bound::Excluded(json) => read(json, Role::Bound).map(Bound::Excluded),
             Bound::Unbounded => Ok(Bound::Unbounded),
         };
-        let query = self.query.unread_copy().range((bound(&bounds.from)?, bound(&bounds.to)?));
-        Ok(match &bounds.prefix {
+        let (from, to) = (bound(&bounds.from)?, bound(&bounds.to)?);
+        let widened = |bound: &Bound<Value>, is_upper| match bound {
+            Bound::Included(key) | Bound::Excluded(key) if !bounds.is_literal => {
+                tool_keys::widened(key, is_upper).map(Bound::Included)
+            }
+            _ => None,
+        };
+        let (wide_from, wide_to) = (widened(&from, false), widened(&to, true));
+        let mut exact = None;
+        if wide_from.is_some() || wide_to.is_some() {
+            let padded = (from.as_ref().map(tool_keys::padded), to.as_ref().map(tool_keys::padded));
+            exact = Some(ordered::range(&padded).map_err(Error::invalid)?);
+        }
+        let query = self.query.unread_copy().range((wide_from.unwrap_or(from), wide_to.unwrap_or(to)));
+        let query = match &bounds.prefix {
             Some(json) => query.prefix(&read(json, Role::Prefix)?),
             None => query,
-        })
+        };
+        Ok(Self { query, bounds: None, exact })
     }
 }
 

@@ -1,5 +1,6 @@
 //! A transaction, as its caller sends it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::IntoFuture;
 use std::pin::Pin;
@@ -107,12 +108,31 @@ impl<C: Calls> IntoFuture for Transaction<C> {
         let Self { client, calls, idempotency_key, timeout, callers, conclusion } = self;
         let deadline = client.deadline(timeout);
         Box::pin(async move {
-            let mut parts = Parts::default();
-            calls.add_to(&mut parts)?;
-            let count = parts.parts.len();
-            parts.parts.extend(conclusion.transpose()?);
             let callers = callers.unwrap_or_else(Callers::current);
-            let reply = client.transact(parts, idempotency_key, callers, deadline).await?;
+            let mut merged = BTreeMap::<usize, Part>::new();
+            let (reply, count) = loop {
+                let mut parts = Parts::default();
+                calls.add_to(&mut parts)?;
+                let count = parts.parts.len();
+                parts.parts.extend(conclusion.clone().transpose()?);
+                for (position, part) in &merged {
+                    parts.parts[*position] = part.clone();
+                }
+                let mergeable = std::mem::take(&mut parts.mergeable);
+                let error =
+                    match client.transact(parts, idempotency_key.clone(), callers.clone(), deadline).await {
+                        Ok(reply) => break (reply, count),
+                        Err(error) => error,
+                    };
+                let Some(asking) = error.unmerged_key().filter(|_| !mergeable.is_empty()) else {
+                    return Err(error);
+                };
+                for (position, write) in mergeable {
+                    if let Some(part) = Box::pin(write.merged_part(asking, deadline)).await? {
+                        merged.insert(position, part);
+                    }
+                }
+            };
             let system = client.system.clone();
             match postcard::from_bytes(&reply).map_err(|_| Error::UnreadableReply)? {
                 Decided::Committed(replies) => {

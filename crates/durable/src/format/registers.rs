@@ -156,6 +156,7 @@ pub(crate) enum Keep {
     /// [`build_of_type`].
     ByOutline(Outline, Option<u64>),
     /// Also by the outline. Where that is not enough, the register replies with its version as an `Err`, and the writer merges the values.
+    /// A transaction then fails as [`Error::unmerged`], because a refusal would use up its idempotency key.
     OrAsk(Outline),
     /// The writer has merged the new value with this version. `None` if that has no unknown field.
     Merged(Version, Option<Bytes>),

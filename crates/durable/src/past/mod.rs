@@ -83,7 +83,7 @@ impl PastKey {
     pub fn rows(&self, field: &str) -> impl Iterator<Item = Result<(Value, Value), Error>> + use<'_> {
         let header = headers(&self.state).remove(field);
         self.rows_of(header).iter().map(|(key, value)| {
-            let decoded = ordered::decode(key).and_then(|(key, _)| Ok((key, encoding::decode(value)?)));
+            let decoded = ordered::decode(key).and_then(|(key, _)| Ok((key, encoding::decode_exact(value)?)));
             decoded.map_err(|_| encoding::unreadable::<Value>())
         })
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use genserver::Cx;
-use genserver::cbor::Form;
 use genserver::cbor::outline::Outline;
+use genserver::cbor::{self, Form};
 
 use crate::effects::Effects;
 use crate::format::encoding::identity::Place;
@@ -45,7 +45,11 @@ pub(super) fn with_unknown_fields(
     };
     // It is nested too deeply to be read without its type.
     let Ok(tree) = decode::<Tree>(old) else {
-        return if can_ask { Err(Obstacle::NeedsWriter) } else { Ok(put) };
+        if can_ask {
+            return Err(Obstacle::NeedsWriter);
+        }
+        let field = cbor::field_beyond(&outline, old).map_err(|error| Obstacle::Doubt(error.to_string()))?;
+        return field.map_or(Ok(put), |name| Err(Obstacle::Doubt(cannot_keep(name))));
     };
     let dropped = dropped_untyped_fields(&tree, &put, &outline);
     if can_ask && !dropped.is_empty() {
@@ -76,11 +80,15 @@ pub(super) fn with_unknown_fields(
     if let Some(new) = put.named().filter(|_| new_form == Some(form) || !outline.depends_on_form) {
         put.set_named(unknown.carry_into(new, Place::Register).map_err(doubt)?.encode());
     } else if let Some(name) = unknown.field_with_value() {
-        return Err(doubt(format!(
-            "another build has stored the field `{name}`, which a value of this size or form cannot keep: use a build that has the field"
-        )));
+        return Err(doubt(cannot_keep(&name)));
     }
     Ok(put)
+}
+
+fn cannot_keep(field: &str) -> String {
+    format!(
+        "another build has stored the field `{field}`, which a value of this size, depth or form cannot keep: use a build that has the field"
+    )
 }
 
 fn with_value(mut put: Put, merged: Option<Bytes>) -> Put {

@@ -86,7 +86,8 @@ impl<E: DeserializeOwned + 'static> Stream<E> {
     /// A stream without consumers.
     #[must_use]
     pub fn new() -> Self {
-        let (when_full, check) = (WhenFull::default(), |event: &[u8]| encoding::decode::<E>(event).map(drop));
+        let (when_full, check) =
+            (WhenFull::default(), |event: &[u8]| encoding::decode_exact::<E>(event).map(drop));
         let declared =
             Declared { limit_bytes: None, when_full, timeout: TIMEOUT, consumers: Vec::new(), check };
         Self { declared, event: PhantomData }

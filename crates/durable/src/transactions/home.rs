@@ -219,7 +219,10 @@ impl Transaction {
             }
             Err(Abort::Failed(error)) => Err(error),
         };
-        if has_effect || !writes.is_empty() || self.request.needs_receipt {
+        // Its caller repeats it under the same idempotency key.
+        let keeps_key_unused =
+            self.request.is_named && reply.as_ref().is_err_and(|error| error.unmerged_key().is_some());
+        if !keeps_key_unused && (has_effect || !writes.is_empty() || self.request.needs_receipt) {
             let answer = Answer { request: self.request.clone(), responder: None, reply: reply.clone() };
             write_receipt(state, &answer, last, &mut writes);
         }

@@ -17,6 +17,7 @@ use super::key::Active;
 use crate::client::conclusion::Conclusion;
 use crate::error::{Error, unanswered};
 use crate::format::refusals::Refusals;
+use crate::format::registers::Put;
 use crate::format::signed;
 use crate::format::wire::{Attempt, Ran, Reply, TURN_BYTES_MAX};
 use crate::indexes::Entries;
@@ -72,6 +73,11 @@ impl Active {
                 }
                 self.send_refusal(responder, reply);
                 return self.answer(earlier).await;
+            }
+            (Ok(changes), Ok(_)) if changes.keeps_key_unused && call.message.is::<Put>() => {
+                self.unload(earlier);
+                self.refuse(responder, Err(Error::unmerged(call.key.as_str())));
+                return Ok(());
             }
             (_, Ok(reply)) if refusals.include(&reply) => {
                 self.unload(earlier);

@@ -124,6 +124,7 @@ fn with_indexes() -> Build {
             })
             .index("variant", |order| Some(if order.month == 1 { Err(1) } else { Ok(time(order)) }))
             .index("date", |order| Some(format!("2026-0{}-15", order.month)))
+            .index("instant", |order| jiff::Timestamp::from_millisecond(i64::from(order.month) * 200).ok())
             .index("integer", |order| Some(order.month))
             .index("float", |order| Some(f32::from(order.month)))
             .index("number", |order| Some(ByNumber(Decimal::from(order.month))))
@@ -153,6 +154,10 @@ const BOUNDS: &[(&str, &str, Result<&str, &str>)] = &[
     ("date", r#""2026-2-1""#, Err("layout")),
     ("date", r#""yesterday""#, Err("layout")),
     ("date", r#""2026-02""#, Ok("35")),
+    ("instant", r#""1970-01-01T00:00:00Z""#, Ok("135")),
+    ("instant", r#""1970-01-01T00:00:00.25Z""#, Ok("35")),
+    ("instant", r#""1970-01-01T00:00:00.600Z""#, Ok("35")),
+    ("instant", r#""1970-01-01T00:00:01.5Z""#, Ok("")),
     ("integer", "1.5", Err("an integer")),
     ("integer", r#""two""#, Err("an integer")),
     ("integer", "-1", Ok("135")),
@@ -191,6 +196,11 @@ fn a_bound_in_json_is_read_as_the_type_of_the_keys_or_is_rejected() {
                     (Err(Error::Invalid { reason }), Err(expected)) if reason.contains(expected) => {}
                     (found, _) => panic!("`{index}` from {json}: {found:?}"),
                 }
+            }
+            for (to, expected) in [("00Z", ""), ("00.600Z", "13"), ("01.5Z", "135")] {
+                let to = Bound::Included(format!("\"1970-01-01T00:00:{to}\""));
+                let bounds = JsonBounds { prefix: None, from: Bound::Unbounded, to, is_literal: false };
+                assert_eq!(keys(ToolQuery::new(orders.index("instant"), bounds)).await?, expected);
             }
             sim::Result::Ok(())
         })

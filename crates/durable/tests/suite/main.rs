@@ -25,6 +25,7 @@ mod one_seed;
 mod past;
 mod registers;
 mod reminders;
+mod rounding;
 mod rules;
 mod shelf;
 mod signatures;

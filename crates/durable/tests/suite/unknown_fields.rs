@@ -52,6 +52,11 @@ fn tree(depth: u8) -> Branch {
     Branch { left: branch(), right: branch() }
 }
 
+/// It is too deep to be read without its type.
+fn chain() -> Branch {
+    (0..130).fold(Branch::default(), |left, _| Branch { left: Some(Box::new(left)), right: None })
+}
+
 #[derive(Serialize, Deserialize)]
 struct Contact {
     label: String,
@@ -77,6 +82,10 @@ impl Office {
 
     fn set_flat_plan(&self, value: u8, cx: &mut Cx<Self>) {
         cx.set_register("plans", "a", &Flat { old: Old { value } });
+    }
+
+    fn set_deep_plan(&self, key: String, cx: &mut Cx<Self>) {
+        cx.set_register("plans", &key, &Old { value: chain() });
     }
 
     fn set_large_plans(&self, cx: &mut Cx<Self>) {
@@ -216,11 +225,50 @@ fn a_node_with_the_type_of_a_handler_or_transaction_merges_its_flattened_value()
 }
 
 #[test]
+fn a_transaction_merges_the_flattened_values_of_undeclared_registers_once() {
+    with_store(|store| async move {
+        let plans = store.registers::<New<u8>>("plans");
+        let write = |value| {
+            store.atomically(
+                ["a", "b"].map(|key| store.registers("plans").set(key, Flat { old: Old { value } })),
+            )
+        };
+        store.atomically(["a", "b"].map(|key| plans.set(key, new(1)))).await??;
+        write(2).await??;
+        assert_eq!(write(3).idempotency_key("once").await??, write(3).idempotency_key("once").await??);
+        for key in ["a", "b"] {
+            assert_eq!(plans.get(key).await?.value(), Some(&new(3)));
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_write_over_a_very_deep_value_erases_no_field() {
+    with_store(|store| async move {
+        let office = store.kind::<Office>("offices").key("a");
+        let plans = store.registers::<Old<Branch>>("plans");
+        plans.set("b", Old { value: chain() }).await?;
+        let version = store.atomically(plans.set("b", Old { value: chain() })).await??;
+        set(&store, new(chain())).await?;
+        for key in ["b", "a"] {
+            office.set_deep_plan(key.to_owned()).await?;
+        }
+        sleep(SECOND).await;
+        assert_ne!(plans.get("b").await?.version(), version);
+        assert_eq!(get::<New<Branch>>(&store).await.limit, Some(900));
+        assert!(store.atomically(set(&store, Old { value: chain() })).await.is_err());
+        Ok(())
+    });
+}
+
+#[test]
 fn a_node_with_another_type_rejects_a_flattened_value_that_lacks_a_field() {
     let test = |store: Store| async move {
         set(&store, new(1_u8)).await?;
-        let written = store.atomically(set(&store, Flat { old: Old { value: 2 } })).await;
-        assert!(names_the_field(&written.unwrap_err()));
+        store.kind::<Office>("offices").key("a").set_flat_plan(2).await?;
+        sleep(SECOND).await;
+        assert_eq!(get::<New<u8>>(&store).await, new(1));
         Ok(())
     };
     with_declared::<New<u8>, _>(test);
@@ -233,7 +281,7 @@ fn a_transaction_or_turn_with_no_room_for_names_erases_no_field() {
         set(&store, new(large_text())).await?;
         let write = |key| store.registers("plans").set(key, Old { value: large_text() });
         store.atomically((write("b"), write("c"))).await??;
-        assert!(names_the_field(&store.atomically((write("a"), write("b"))).await.unwrap_err()));
+        store.atomically((write("a"), write("b"))).await??;
         store.kind::<Office>("offices").key("a").set_large_plans().await?;
         sleep(SECOND).await;
         assert_eq!(get::<New<String>>(&store).await.limit, Some(900));

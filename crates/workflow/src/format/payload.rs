@@ -158,8 +158,7 @@ impl Payload {
     ///
     /// [`Error::Unreadable`]
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        let decoded = cbor::decode(&self.0).map_err(|error| Error::Unreadable { reason: error.to_string() });
-        decoded.map(|(value, _)| value)
+        cbor::decode_exact(&self.0).map_err(|error| Error::Unreadable { reason: error.to_string() })
     }
 
     /// Like [`decode`](Self::decode), for a value that may hold addresses.

@@ -77,6 +77,11 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     decode_noting(bytes).map(|(value, _)| value)
 }
 
+/// Like [`decode`], for a reader that cannot [check its numbers](Ignored::check_numbers) afterwards.
+pub(crate) fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    cbor::decode_exact(bytes).map_err(|error| error.to_string())
+}
+
 /// Like [`decode`], with the fields that the type has ignored.
 pub(crate) fn decode_noting<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Ignored), String> {
     cbor::decode(bytes).map_err(|error| error.to_string())

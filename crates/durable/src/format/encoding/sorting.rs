@@ -1,5 +1,7 @@
 //! Wrappers for the keys of maps and indexes whose serde form does not sort as their values do.
 
+use std::str::FromStr;
+
 use bytes::Bytes;
 use genserver::cbor::Form;
 use jiff::SignedDuration;
@@ -71,7 +73,7 @@ impl Wrapped {
             Self::Descending(bytes) => ordered::decode::<(T,)>(&inverted(bytes)).ok().map(|((key,), _)| key),
             // An integer or a float reads no text.
             Self::Number([_, text]) | Self::Time(text) => {
-                decode(&Tree::Text(text.clone()).encode()).ok().or_else(|| serde_json::from_str(text).ok())
+                decode(&Tree::Text(text.clone()).encode()).ok().or_else(|| exact_number(text))
             }
         }
     }
@@ -111,6 +113,23 @@ wrappers! {
     ByNumber by number, "a decimal number of at most 200 digits";
     ByTime by time, "a time in RFC 3339, with an offset and without the name of a zone, in the years 1 to 9999";
     Descending by descending, "a value that can be a key";
+}
+
+/// `None` if a `T` would round it.
+fn exact_number<T: DeserializeOwned>(text: &str) -> Option<T> {
+    let numbers = [
+        text.parse().map(Tree::Unsigned).or_else(|_| text.parse().map(Tree::Negative)).ok(),
+        exact_float(text).map(f64::to_bits).map(Tree::F64),
+        exact_float(text).map(f32::to_bits).map(Tree::F32),
+    ];
+    numbers.into_iter().flatten().find_map(|number| decode(&number.encode()).ok())
+}
+
+/// The float that is stored as this text.
+fn exact_float<F: FromStr + Serialize>(text: &str) -> Option<F> {
+    let float = text.parse().ok()?;
+    let [_, stored] = decimal(&text_of(&float)?)?;
+    (stored == text).then_some(float)
 }
 
 fn text_of(value: &impl Serialize) -> Option<String> {

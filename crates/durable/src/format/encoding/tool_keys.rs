@@ -53,6 +53,39 @@ pub(crate) fn is_confirmed(json: &str, role: Role, samples: &[Value]) -> bool {
     reader.key(json, samples).is_ok() && reader.is_confirmed
 }
 
+/// A bound that is moved to the start or the end of its second, if it has an unwrapped time. As a text, `00.25Z` is below `00Z`.
+pub(crate) fn widened(bound: &Value, is_upper: bool) -> Option<Value> {
+    let elements = elements_of(bound);
+    let (at, (second, _)) =
+        elements.iter().enumerate().find_map(|(at, element)| Some((at, utc_time(element)?)))?;
+    let edge = Tree::Text([second, if is_upper { "~" } else { "" }].concat());
+    Some(Value::of_tree(Tree::List([&elements[..at], &[edge]].concat())))
+}
+
+/// A key whose unwrapped times have nine places, so that they compare as instants.
+pub(crate) fn padded(key: &Value) -> Tree {
+    let pad = |element: &Tree| match utc_time(element) {
+        Some((second, fraction)) => Tree::Text(format!("{second}.{fraction:0<9}Z")),
+        None => element.clone(),
+    };
+    Tree::List(elements_of(key).iter().map(pad).collect())
+}
+
+fn elements_of(key: &Value) -> &[Tree] {
+    match key.tree() {
+        Tree::List(elements) => elements,
+        element => std::slice::from_ref(element),
+    }
+}
+
+/// The text up to its second, and the digits of its fraction.
+fn utc_time(element: &Tree) -> Option<(&str, &str)> {
+    let Tree::Text(text) = element else { return None };
+    let (second, rest) = text.strip_suffix('Z')?.split_at_checked("2026-02-01T00:00:00".len())?;
+    let fraction = if rest.is_empty() { rest } else { rest.strip_prefix('.')? };
+    Pieces::parse(text).is_ok().then_some((second, fraction))
+}
+
 struct Reader {
     role: Role,
     is_confirmed: bool,
