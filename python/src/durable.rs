@@ -117,8 +117,8 @@ enum Effect {
     Cancel(String),
     /// To a kind and a key.
     Send(String, String, Message),
-    /// Sets a key of the registers of a name, or removes it.
-    Register(String, String, Option<String>),
+    /// Sets a key of the registers of a name, or removes it. The value is followed by its classes.
+    Register(String, String, Option<String>, Option<String>),
     Publish(String, Message),
     /// To a stream.
     Emit(String, String),
@@ -189,8 +189,10 @@ impl Effect {
             Self::Send(kind, key, message) => {
                 cx.send(&caller.kind::<Hosted>(&kind).key(key), request(message))
             }
-            Self::Register(name, key, Some(value)) => cx.set_register(&name, &key, &value.parse::<Json>()?),
-            Self::Register(name, key, None) => cx.remove_register(&name, &key),
+            Self::Register(name, key, Some(value), classes) => {
+                cx.set_register_with(&name, &key, &value.parse::<Json>()?, classes);
+            }
+            Self::Register(name, key, None, _) => cx.remove_register(&name, &key),
             Self::Publish(group, message) => cx.publish(&group, request(message)),
             Self::Emit(stream, event) => cx.emit(&stream, &event.parse::<Value>()?),
         }

@@ -136,23 +136,13 @@ impl Store {
         Ok(Job::new(py, &self.0, async move { Ok(entry(&key, &registers.get(&key).await?)) }))
     }
 
-    /// Like `get`, within the time limit of the write that needs it.
-    fn read(&self, py: Python<'_>, to: (String, String), timeout: f64) -> PyResult<Job> {
-        let (name, key) = to;
-        let (registers, timeout) = (self.caller()?.registers::<Json>(&name), seconds(timeout)?);
-        Ok(Job::new(
-            py,
-            &self.0,
-            async move { Ok(entry(&key, &registers.read(&key).timeout(timeout).await?)) },
-        ))
-    }
-
     /// Sets a register, or removes it. The result is its new version.
     fn put(
         &self,
         py: Python<'_>,
         to: (String, String),
         value: Option<&str>,
+        classes: Option<String>,
         expected: Option<u64>,
         options: Options,
     ) -> PyResult<Job> {
@@ -161,7 +151,10 @@ impl Store {
         let value = value.map_err(|error| PyValueError::new_err(error.to_string()))?;
         let (registers, timeout) = (self.caller()?.registers::<Json>(&name), seconds(timeout)?);
         Ok(Job::new(py, &self.0, async move {
-            let write = value.map_or_else(|| registers.remove(&key), |value| registers.set(&key, value));
+            let write = value.map_or_else(
+                || registers.remove(&key),
+                |value| registers.set(&key, value).with_classes(classes),
+            );
             let write = expected.map(Version).into_iter().fold(write.timeout(timeout), Write::if_version);
             Ok(idempotency_key.into_iter().fold(write, Write::idempotency_key).await?.to_string())
         }))

@@ -11,13 +11,16 @@ use crate::calls::Outcome;
 use crate::serving::Answer;
 use crate::store::{NULL, entry};
 
-/// A verb, a kind and a key, a tag, a message or value in JSON, and an expected version.
-pub(crate) type Described = (String, (String, String), String, Option<String>, Option<u64>);
+/// A verb, a kind and a key, a tag, a message or value in JSON, the classes of a value, and an expected version.
+pub(crate) type Described = (String, (String, String), String, Option<String>, Option<String>, Option<u64>);
 
 /// A list of calls has one type, so a part has a place for each type. Exactly one place has a call.
 type Part = (Vec<DurableCall<Answer>>, Vec<DurableCall<()>>, Vec<DurableCall<Read<Json>>>, Vec<Write>);
 
-pub(crate) fn part(caller: &Caller, (verb, (kind, key), tag, text, expected): Described) -> PyResult<Part> {
+pub(crate) fn part(
+    caller: &Caller,
+    (verb, (kind, key), tag, text, classes, expected): Described,
+) -> PyResult<Part> {
     let (mut part, server) = (Part::default(), caller.kind::<()>(&kind).key(&key));
     let registers = caller.registers::<Json>(&kind);
     match (verb.as_str(), text) {
@@ -29,7 +32,10 @@ pub(crate) fn part(caller: &Caller, (verb, (kind, key), tag, text, expected): De
         ("put", text) => {
             let value = text.as_deref().map(str::parse::<Json>).transpose();
             let value = value.map_err(|error| PyValueError::new_err(error.to_string()))?;
-            let write = value.map_or_else(|| registers.remove(&key), |value| registers.set(&key, value));
+            let write = value.map_or_else(
+                || registers.remove(&key),
+                |value| registers.set(&key, value).with_classes(classes),
+            );
             part.3.push(expected.map(Version).into_iter().fold(write, Write::if_version));
         }
         _ => return Err(PyValueError::new_err(format!("`{verb}` is no part of a transaction"))),

@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, make_dataclass, replace
 from datetime import date
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
+import pydantic
 import pytest
 
-from clusterluck import CallFailed, Durable, Error, Log, Map, Turn, aio
-from clusterluck._registers import Write
+from clusterluck import CallFailed, Durable, Error, Log, Map, Turn, _client, _durable, aio
 from clusterluck._unknown import Unknown
 from conftest import NodeOf
 
@@ -227,31 +227,136 @@ def test_a_write_without_a_type_has_the_one_that_its_process_has_declared(node_o
         assert getattr(next(changes), "value", None) == {"count": 3, "colour": "red"}
 
 
-@pytest.mark.parametrize("way", ["set", "part", "aio set", "aio part"])
-def test_a_write_keeps_a_field_that_is_stored_after_its_read(
-    node_of: NodeOf, tmp_path: Path, cookie_file: Path, monkeypatch: pytest.MonkeyPatch, way: str
+@pytest.mark.parametrize("idempotency_key", [None, "once"])
+@pytest.mark.parametrize("way", ["set", "part"])
+def test_a_write_that_loses_every_race_keeps_the_latest_field(
+    node_of: NodeOf, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str, idempotency_key: str | None
 ) -> None:
-    def merge_and_lose_the_race(write: Write, stored: str) -> str:
-        monkeypatch.setattr(Write, "merged", merged)
-        node.registers("raced").set("a", {"count": 1, "colour": "red"})
-        return merged(write, stored)
+    def run_after_a_newer_build(job: Any) -> str:
+        colours.append(f"shade {len(colours)}")
+        assert len(colours) < 10, "the write starves"
+        with monkeypatch.context() as undisturbed:
+            undisturbed.setattr(_durable, "run", run)
+            new.set("a", NewItem(1, colours[-1]))
+        return run(job)
 
-    async def write() -> None:
-        async with aio.Client(node.address, cookie_file=cookie_file) as client:
-            old = client.registers("raced", Item)
-            await (old.set("a", Item(2)) if way == "aio set" else client.atomically([old.part("a").set(Item(2))]))
-
-    merged = Write.merged
+    run = _durable.run
+    colours: list[str] = []
     with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
         node.wait_for_store(PATIENCE)
-        monkeypatch.setattr(Write, "merged", merge_and_lose_the_race)
-        if way == "set":
-            node.registers("raced", Item).set("a", Item(2))
-        elif way == "part":
-            node.atomically([node.registers("raced", Item).part("a").set(Item(2))])
-        else:
-            asyncio.run(write())
-        assert node.registers("raced").get("a").value == {"count": 2, "colour": "red"}
+        old, new = node.registers("raced", Item), node.registers("raced", NewItem)
+        with monkeypatch.context() as racing:
+            racing.setattr(_durable if way == "set" else _client, "run", run_after_a_newer_build)
+            if way == "set":
+                old.set("a", Item(2), idempotency_key=idempotency_key)
+            else:
+                node.atomically([old.part("a").set(Item(2))], idempotency_key=idempotency_key)
+        assert new.get("a").value == NewItem(2, colours[-1])
+
+
+def test_a_handler_keeps_a_field_that_is_stored_before_its_write_arrives(node_of: NodeOf, tmp_path: Path) -> None:
+    @dataclass
+    class Shop:
+        def restock(self, turn: Turn) -> None:
+            turn.set_register("overtaken", "a", Item(2), of=Item)
+            stock.set("a", NewItem(1, "red"))
+
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
+        shops, stock = node.serve_durable("shops", Shop), node.registers("overtaken", NewItem)
+        node.wait_for_store(PATIENCE)
+        changes = stock.watch()
+        shops["a"].call("restock", timeout=PATIENCE)
+        assert [getattr(next(changes), "value", None) for _ in range(2)] == [NewItem(1, "red"), NewItem(2, "red")]
+
+
+def test_asyncio_keeps_fields_and_a_repeated_write_changes_nothing(
+    node_of: NodeOf, tmp_path: Path, cookie_file: Path
+) -> None:
+    async def write() -> None:
+        async with aio.Client(node.address, cookie_file=cookie_file) as client:
+            old, new = client.registers("repeated", Item), client.registers("repeated", NewItem)
+            await new.set("a", NewItem(1, "red"), timeout=PATIENCE)
+            version = await old.set("a", Item(2), idempotency_key="once")
+            await client.atomically([old.part("a").set(Item(3))])
+            assert (await new.get("a")).value == NewItem(3, "red")
+            await new.set("a", NewItem(4, "blue"))
+            assert await old.set("a", Item(2), idempotency_key="once") == version
+            assert (await new.get("a")).value == NewItem(4, "blue")
+
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
+        asyncio.run(write())
+
+
+@dataclass
+class Cat:
+    name: str
+    lives: int
+
+
+@dataclass
+class Dog:
+    name: str
+    friend: "Dog | None" = None
+    kind: Literal["dog"] = "dog"
+
+
+class Plan(pydantic.BaseModel):
+    seat_count: int = pydantic.Field(alias="seats")
+
+
+class OpenPlan(pydantic.BaseModel, extra="allow"):
+    seats: int
+
+
+def test_a_node_tells_unknown_fields_from_removed_keys_and_other_classes(node_of: NodeOf, tmp_path: Path) -> None:
+    extra = {"extra": [10**50, 1e-07, 0.1, -1, 'é"', None, {"b": 1, "a": 2}]}
+    cat = {"name": "bo", "lives": 9}
+    dog = {"name": "bo", "friend": None, "kind": "dog"}
+    cases: list[tuple[Any, object, object, object]] = [
+        (dict[str, Item], {"a": extra, "b": {}}, {"a": Item(2)}, {"a": {"count": 2} | extra}),
+        (list[Item], [{"count": 1} | extra], [Item(2), Item(1)], [{"count": 2}, {"count": 1} | extra]),
+        (tuple[int, Cat], [1, cat | extra], (2, Cat("bo", 9)), [2, cat | extra]),
+        (Cat | Dog, cat | extra, Cat("bo", 8), cat | {"lives": 8} | extra),
+        (Cat | Dog, cat | extra, Dog("bo"), dog),
+        (list[Cat | Dog], [cat | extra], [Cat("bo", 8)], [cat | {"lives": 8} | extra]),
+        (list[Cat | Dog], [cat | extra], [Dog("bo")], [dog]),
+        (Dog, dog | {"friend": dog | extra}, Dog("bo", Dog("bo")), dog | {"friend": dog | extra}),
+        (Dog, dog | {"kind": "wolf"} | extra, Dog("bo"), dog),
+        (Cat, extra, Cat("bo", 9), cat),
+        (Plan, {"seats": 1} | extra, Plan(seats=2), {"seats": 2} | extra),
+        (OpenPlan, {"seats": 1} | extra, OpenPlan(seats=2), {"seats": 2}),
+    ]
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
+        untyped = node.registers("shapes")
+        for of, stored, written, merged in cases:
+            untyped.set("a", stored, timeout=PATIENCE)
+            node.registers("shapes", of).set("a", written)
+            assert json.dumps(untyped.get("a").value) == json.dumps(merged), of
+
+
+def test_a_write_in_doubt_fails_and_an_edit_in_place_does_not(node_of: NodeOf, tmp_path: Path) -> None:
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
+        old, new = node.registers("lists", list[Item]), node.registers("lists", list[NewItem])
+        new.set("a", [NewItem(1, "red"), NewItem(2, "blue")], timeout=PATIENCE)
+        with pytest.raises(Error, match="`colour`"):
+            old.set("a", [Item(7)])
+        with pytest.raises(Error, match="`colour`"):
+            node.atomically([old.part("a").set([Item(7)])])
+        items = old.get("a").value
+        assert items is not None
+        del items[0]
+        for count in (7, 8):
+            items[0].count = count
+            old.set("a", items)
+        assert new.get("a").value == [NewItem(8, "blue")]
+
+
+def test_a_held_store_takes_the_write_of_an_object(node_of: NodeOf, tmp_path: Path) -> None:
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1, hold_store_version=True) as node:
+        items = node.registers("held", Item)
+        items.set("a", Item(1), timeout=PATIENCE)
+        items.set("a", Item(2))
+        assert items.get("a").value == Item(2)
 
 
 def test_an_object_that_was_read_keeps_a_field_that_was_stored_since(node_of: NodeOf, tmp_path: Path) -> None:

@@ -122,6 +122,10 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     /// Sets a key of the [registers](crate::Registers) of that name, by a message as [`send`](Self::send) does.
     fn set_register<T: Wire>(&mut self, registers: &str, key: &str, value: &T);
 
+    /// Like [`set_register`](Self::set_register), as [`Write::with_classes`](crate::Write::with_classes) does it.
+    #[doc(hidden)]
+    fn set_register_with<T: Wire>(&mut self, registers: &str, key: &str, value: &T, classes: Option<String>);
+
     /// Removes a key of the [registers](crate::Registers) of that name, by a message as [`send`](Self::send) does.
     fn remove_register(&mut self, registers: &str, key: &str);
 
@@ -269,8 +273,12 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
     }
 
     fn set_register<T: Wire>(&mut self, registers: &str, key: &str, value: &T) {
-        let put = Put::of(self.system(), value).map_err(Error::rolled_back);
-        Effects::of(self).push(put.and_then(|put| {
+        self.set_register_with(registers, key, value, None);
+    }
+
+    fn set_register_with<T: Wire>(&mut self, registers: &str, key: &str, value: &T, classes: Option<String>) {
+        let put = Put::of(self.system(), value).and_then(|put| put.with_classes(classes));
+        Effects::of(self).push(put.map_err(Error::rolled_back).and_then(|put| {
             let message = registers::message(registers, key, &put)?;
             Ok(Effect::Send(
                 message,

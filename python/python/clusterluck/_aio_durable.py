@@ -6,11 +6,10 @@ from typing import Any, Generic, TypeVar, overload
 from clusterluck import _native, _reading, _values
 from clusterluck._collections import bounds
 from clusterluck._durable import Missed, change
-from clusterluck._errors import Conflict
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT
 from clusterluck._reading import AsyncReader, StreamEvent
-from clusterluck._registers import Attempts, Register, Write, declare, expected, remembered
+from clusterluck._registers import Register, Write, declare, expected, remembered
 from clusterluck._transactions import RegisterParts, ServerParts
 
 T = TypeVar("T")
@@ -185,23 +184,14 @@ class Registers(Generic[T]):
         condition = expected(if_version, if_absent)
         to = (self._name, key)
         write = Write(to, value, self._of, condition)
-        attempts = Attempts(timeout)
-        while True:
-            stored = await self._wait(self._store.read(to, attempts.timeout).begin) if write.must_read else None
-            text, version = write.request(stored, idempotency_key)
-            job = self._store.put(to, text, version, (idempotency_key, attempts.timeout))
-            try:
-                return int(await self._wait(job.begin))
-            except Conflict:
-                if condition is not None:
-                    raise
-                attempts.repeat()
+        job = self._store.put(to, write.text, write.classes, condition, (idempotency_key, timeout))
+        return int(await self._wait(job.begin))
 
     async def remove(
         self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT
     ) -> None:
         """Removes a key. Raises `Conflict` if it does not have the version `if_version`."""
-        await self._wait(self._store.put((self._name, key), None, if_version, (idempotency_key, timeout)).begin)
+        await self._wait(self._store.put((self._name, key), None, None, if_version, (idempotency_key, timeout)).begin)
 
     def part(self, key: str) -> RegisterParts[T]:
         """Makes the key's part of a transaction, such as `flags.part("mode").set("lax")`. Nothing is sent."""

@@ -148,10 +148,7 @@ class Caller(Base):
         `executed` says whether it may have committed. `idempotency_key` is as for a call, and also keeps a refusal.
         """
         transaction = Transaction(self._store, parts, idempotency_key, timeout)
-        while True:
-            results = transaction.results(run(transaction.job(map(run, transaction.reads()))))
-            if results is not None:
-                return results
+        return transaction.results(run(transaction.job))
 
     def wait_for_store(self, within: float) -> None:
         """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""

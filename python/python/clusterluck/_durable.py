@@ -6,11 +6,10 @@ from typing import Any, Generic, TypeVar, overload
 
 from clusterluck import _native, _reading, _values
 from clusterluck._collections import bounds
-from clusterluck._errors import Conflict
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT, Base
 from clusterluck._reading import Reader, StreamEvent
-from clusterluck._registers import Attempts, Register, Write, declare, expected, register, remembered
+from clusterluck._registers import Register, Write, declare, expected, register, remembered
 from clusterluck._threads import this_thread
 from clusterluck._transactions import RegisterParts, ServerParts
 
@@ -210,23 +209,14 @@ class Registers(Generic[T]):
         condition = expected(if_version, if_absent)
         store, to = self._caller._store, (self._name, key)
         write = Write(to, value, self._of, condition)
-        attempts = Attempts(timeout)
-        while True:
-            stored = run(store.read(to, attempts.timeout)) if write.must_read else None
-            text, version = write.request(stored, idempotency_key)
-            job = store.put(to, text, version, (idempotency_key, attempts.timeout))
-            try:
-                return int(run(job))
-            except Conflict:
-                if condition is not None:
-                    raise
-                attempts.repeat()
+        job = store.put(to, write.text, write.classes, condition, (idempotency_key, timeout))
+        return int(run(job))
 
     def remove(
         self, key: str, *, if_version: int | None = None, idempotency_key: str | None = None, timeout: float = TIMEOUT
     ) -> None:
         """Removes a key. Raises `Conflict` if it does not have the version `if_version`."""
-        run(self._caller._store.put((self._name, key), None, if_version, (idempotency_key, timeout)))
+        run(self._caller._store.put((self._name, key), None, None, if_version, (idempotency_key, timeout)))
 
     def part(self, key: str) -> RegisterParts[T]:
         """Makes the key's part of a transaction, such as `flags.part("mode").set("lax")`. Nothing is sent."""

@@ -51,16 +51,11 @@ class Turn:
     """
 
     def __init__(
-        self,
-        key: str,
-        kind: str,
-        kinds: Mapping[str, "HostedKind"],
-        is_abandoned: Callable[[], bool] = lambda: False,
-        read_register: Callable[[tuple[str, str]], str] | None = None,
+        self, key: str, kind: str, kinds: Mapping[str, "HostedKind"], is_abandoned: Callable[[], bool] = lambda: False
     ) -> None:
         self.key = key
         """The server's key."""
-        self._kind, self._kinds, self._read_register = kind, kinds, read_register
+        self._kind, self._kinds = kind, kinds
         self._effects: list[dict[str, object]] = []
         self._is_deleted = False
         self._has_returned, self._is_abandoned = False, is_abandoned
@@ -107,17 +102,15 @@ class Turn:
     def set_register(self, registers: str, key: str, value: object, *, of: Any = Any) -> None:
         """Sets a key of the registers of that name, by a message as `send` does.
 
-        `of` is the type of their values. With it the turn reads the register, and keeps the fields that the type lacks.
+        `of` is the type of their values. With it the register keeps the fields that the type lacks.
         The default is the type that this process has given to `registers`, if exactly one fits the value.
         """
-        to = (registers, key)
-        write = Write(to, value, of, None)
-        text = write.merged(self._read_register(to)) if write.must_read and self._read_register else write.text
-        self._add("register", [registers, key, text])
+        write = Write((registers, key), value, of, None)
+        self._add("register", [registers, key, write.text, write.classes])
 
     def remove_register(self, registers: str, key: str) -> None:
         """Removes a key of the registers of that name, by a message as `send` does."""
-        self._add("register", [registers, key, None])
+        self._add("register", [registers, key, None, None])
 
     def publish(self, group: str, message: str, value: object = None) -> None:
         """Casts a message to the members of a group after the commit, at most once."""

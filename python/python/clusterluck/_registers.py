@@ -1,12 +1,10 @@
 """The value of a register, and the condition of a write."""
 
-import time
 from collections import OrderedDict
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from clusterluck import _classes, _values
-from clusterluck._errors import CallTimeout
+from clusterluck import _classes, _outline, _values
 from clusterluck._unknown import Unknown
 
 T = TypeVar("T")
@@ -51,7 +49,7 @@ class _Read:
 READS_MAX = 4096
 
 _reads = OrderedDict[tuple[str, str], _Read]()
-"""The last read of each register, by its name and key. A write that is based on it needs no further one."""
+"""The last read of each register, by its name and key. Its objects keep their unknown fields through any edit."""
 
 
 def remembered(name: str, text: str, of: Any) -> Register[Any]:
@@ -78,65 +76,25 @@ def declare(name: str, of: Any) -> None:
 
 
 class Write:
-    """A new value, with the stored fields that its classes lack. A node sees only JSON, and cannot keep them."""
+    """A new value, and what the register's node needs to keep the stored fields that its classes lack."""
 
     def __init__(self, to: tuple[str, str], value: object, of: Any, version: int | None) -> None:
-        self._of, self._version = of, version
-        self._bare = self.text = _values.dump_as(value, of)
-        self._kept = Unknown()
-        """The unknown fields that `text` accounts for."""
-        self.must_read = False
-        """Whether `text` may lack fields, so that `merged` takes its place."""
+        self.text = _values.dump_as(value, of)
+        self.classes: str | None = None
+        """Without them the stored value is replaced whole."""
         if version == ABSENT or next(_classes.outermost(value), None) is None:
             return
         read = _reads.get(to)
         if read is not None and (read.value is value or (of is not Any and (read.of, read.version) == (of, version))):
-            self._of, self._kept = read.of, read.unknown
-            self.must_read = read.version != version
             if read.unknown:
                 self.text = read.unknown.restore(value)
+            if read.version != version:
+                self.classes = _outline.describe(read.of, read.version, read.unknown.names())
             return
         if of is Any:
-            self._of = _known_type(to[0], value, read)
-        self.must_read = self._of is not Any
-
-    def merged(self, stored: str) -> str:
-        """The text with the unknown fields of a register as it was read. A value of another type is replaced whole."""
-        _, plain, version = _values.load(stored)
-        if version == ABSENT:
-            return self.text
-        unknown = Unknown(is_register=True)
-        try:
-            unknown.read(plain, self._of)
-        except ValueError:
-            return self.text
-        return self.text if self._kept.includes(unknown) else unknown.restore(_values.load(self._bare, self._of))
-
-    def request(self, stored: str | None, idempotency_key: str | None) -> tuple[str, int | None]:
-        """The text and the version to expect. `stored` is the register, if `must_read`.
-
-        A write without a condition expects the version that it has merged, and is repeated after a conflict.
-        An idempotency key rules that out, because each repetition must have the same condition.
-        """
-        if stored is None:
-            return self.text, self._version
-        has_own_condition = self._version is not None or idempotency_key is not None
-        return self.merged(stored), self._version if has_own_condition else _values.load(stored)[2]
-
-
-class Attempts:
-    """The time for a write and its repetitions."""
-
-    def __init__(self, timeout: float) -> None:
-        self.timeout = timeout
-        """For the current attempt."""
-        self._deadline = time.monotonic() + timeout
-
-    def repeat(self) -> None:
-        """Begins another attempt. Raises `CallTimeout`."""
-        self.timeout = self._deadline - time.monotonic()
-        if self.timeout <= 0:
-            raise CallTimeout("other writes kept changing the register, so nothing was written", "no") from None
+            of = _known_type(to[0], value, read)
+        if of is not Any:
+            self.classes = _outline.describe(of)
 
 
 def _known_type(name: str, value: object, read: _Read | None) -> Any:

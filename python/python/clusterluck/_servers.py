@@ -6,12 +6,10 @@ from typing import Any
 from clusterluck import _types, _values
 from clusterluck._collections import Rows
 from clusterluck._coroutines import Coroutines, NodeClosed
-from clusterluck._durable import run
 from clusterluck._handlers import Handlers, Refused
 from clusterluck._hosting import HostedKind, Turn
 from clusterluck._logging import log as _log
-from clusterluck._native import Peer, Store, Work
-from clusterluck._peer import TIMEOUT
+from clusterluck._native import Peer, Work
 from clusterluck._threads import Threads
 
 THREADS_MAX = 64
@@ -103,7 +101,7 @@ class Servers:
     def turn(self, work: Work) -> object:
         """A message for a durable server."""
         stored, tag, text = _values.load(work.text or "")
-        turn = Turn(work.key, work.name, self.durable_kinds, lambda: work.is_abandoned, self._read_register)
+        turn = Turn(work.key, work.name, self.durable_kinds, lambda: work.is_abandoned)
         rows = Rows(lambda request: self.peer.rows(work, request), 0 if stored is None else len(stored[2]))
         try:
             return {"done": self.durable_kinds[work.name].run(turn, stored, rows, tag, text or "null")}
@@ -117,9 +115,6 @@ class Servers:
         """A cast to a durable server, before it is stored."""
         tag, text = _values.load(work.text or "")
         self.durable_kinds[work.name].handlers.read(tag, text or "null")
-
-    def _read_register(self, to: tuple[str, str]) -> str:
-        return run(Store(self.peer).read(to, TIMEOUT))
 
 
 def _saved(state: object, kind: str) -> _values.Encoded:

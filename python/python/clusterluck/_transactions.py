@@ -9,7 +9,7 @@ from clusterluck import _native, _values
 from clusterluck._errors import CallFailed, Refused
 from clusterluck._keys import Methods
 from clusterluck._quoting import shorten
-from clusterluck._registers import Attempts, Write, expected, remembered
+from clusterluck._registers import Write, expected, remembered
 
 T = TypeVar("T")
 
@@ -24,7 +24,7 @@ class Part:
     _tag: str = ""
     _text: str | None = None
     _expected: int | None = None
-    _unmerged: Write | None = field(default=None, repr=False, compare=False)
+    _classes: str | None = field(default=None, repr=False, compare=False)
 
 
 class ServerParts(Methods):
@@ -56,8 +56,7 @@ class RegisterParts(Generic[T]):
         """A write. Its result is the new version."""
         condition = expected(if_version, if_absent)
         write = Write(self._to, value, self._of, condition)
-        unmerged = write if write.must_read else None
-        return Part("put", self._to, int, _text=write.text, _expected=condition, _unmerged=unmerged)
+        return Part("put", self._to, int, _text=write.text, _expected=condition, _classes=write.classes)
 
     def remove(self, *, if_version: int | None = None) -> Part:
         """A removal. Its result is `None`."""
@@ -78,30 +77,15 @@ class Transaction:
                     f"part {position} is {type(part).__name__}: write `kind.part(key).method(…)`, "
                     f"not `kind[key].method(…)`.{ran}"
                 )
-        self._store, self._idempotency_key = store, idempotency_key
-        self._attempts = Attempts(timeout)
+        described = [
+            (part._verb, part._to, part._tag, part._text, part._classes, part._expected) for part in self._parts
+        ]
+        self.job = store.atomically(described, (idempotency_key, timeout))
 
-    def reads(self) -> list[_native.Job]:
-        """Of the registers that may have fields which their new values lack."""
-        return [self._store.read(part._to, self._attempts.timeout) for part in self._parts if part._unmerged]
-
-    def job(self, stored: Iterable[str]) -> _native.Job:
-        """The request. `stored` has the results of `reads`."""
-        described, registers = [], iter(stored)
-        for part in self._parts:
-            text, version = part._text, part._expected
-            if part._unmerged:
-                text, version = part._unmerged.request(next(registers), self._idempotency_key)
-            described.append((part._verb, part._to, part._tag, text, version))
-        return self._store.atomically(described, (self._idempotency_key, self._attempts.timeout))
-
-    def results(self, outcome: str) -> list[Any] | None:
-        """The result of each part, or `None` if a register has changed since `reads`. Raises `Refused`."""
+    def results(self, outcome: str) -> list[Any]:
+        """The result of each part. Raises `Refused`."""
         position, texts = _values.load(outcome)
         if position is not None:
-            if self._parts[position]._unmerged and self._parts[position]._expected is None:
-                self._attempts.repeat()
-                return None
             error, key = _values.load(texts[0]), "/".join(self._parts[position]._to)
             if isinstance(error, dict) and list(error) == ["Err"]:
                 error = error["Err"]

@@ -1,6 +1,6 @@
 """Keeps the stored fields that a dataclass or a model lacks, so that a rollback or a rolling deploy loses none."""
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Collection, Iterator
 from enum import Enum
 from typing import Any
@@ -36,12 +36,9 @@ class Unknown:
     def __bool__(self) -> bool:
         return bool(self._fields)
 
-    def includes(self, other: "Unknown") -> bool:
-        """Whether each object of the other has the unknown fields of another one of these."""
-        return other._counted() <= self._counted()
-
-    def _counted(self) -> Counter[tuple[type, str]]:
-        return Counter((type(each), repr(fields)) for each, fields in self._fields.values())
+    def names(self) -> set[str]:
+        """The names of the unknown fields, at any depth."""
+        return {name for _, fields in self._fields.values() for name in fields}
 
     def restore(self, value: object, without: Collection[str] = ()) -> str:
         """The changed value in JSON, with the unknown fields. Raises `Error` if their place is ambiguous."""

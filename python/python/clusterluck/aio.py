@@ -184,11 +184,7 @@ class Caller:
     ) -> list[Any]:
         """As `clusterluck.Client.atomically`. A cancelled transaction may still commit, once."""
         transaction = Transaction(self._store(), parts, idempotency_key, timeout)
-        while True:
-            stored = [await self._wait(read.begin) for read in transaction.reads()]
-            results = transaction.results(await self._wait(transaction.job(stored).begin))
-            if results is not None:
-                return results
+        return transaction.results(await self._wait(transaction.job.begin))
 
     async def wait_for_store(self, within: float) -> None:
         """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""

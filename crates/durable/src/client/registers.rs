@@ -226,6 +226,13 @@ impl Write {
         self
     }
 
+    /// Keeps the stored fields that the classes of a value in JSON lack. The Python package describes them.
+    #[doc(hidden)]
+    pub fn with_classes(mut self, classes: Option<String>) -> Self {
+        self.put = self.put.and_then(|put| put.with_classes(classes).map_err(Error::invalid));
+        self
+    }
+
     /// Its reply is the new version, or the one that was not expected.
     pub(crate) fn call(&self) -> Result<DurableCall<Result<Version, Version>>, Error> {
         let keep = self.typed.as_ref().map(|typed| Keep::OrAsk(typed.outline.clone()));

@@ -160,6 +160,8 @@ pub(crate) enum Keep {
     OrAsk(Outline),
     /// The writer has merged the new value with this version. `None` if that has no unknown field.
     Merged(Version, Option<Bytes>),
+    /// The value is a text of JSON. The register finds them by these [`Classes`](encoding::unknown::classes::Classes).
+    ByClasses(String),
 }
 
 impl Put {
@@ -184,6 +186,10 @@ impl Put {
             None => cbor::outline_of::<T>(&encoding::encode(value).ok()?),
         });
         Ok((put, outline))
+    }
+
+    pub(crate) fn with_classes(self, classes: Option<String>) -> Result<Self, String> {
+        self.keeping(classes.map(Keep::ByClasses))
     }
 
     /// Only the outline of a large recursive value does not fit.

@@ -11,6 +11,7 @@ use crate::effects::Effects;
 use crate::format::encoding::identity::Place;
 use crate::format::encoding::outlined::untyped_fields;
 use crate::format::encoding::unknown::Unknown;
+use crate::format::encoding::unknown::classes::Classes;
 use crate::format::encoding::{Tree, decode};
 use crate::format::registers::{KIND_PREFIX, Keep, Put, Register};
 use crate::format::value_type::ValueType;
@@ -36,13 +37,16 @@ pub(super) fn with_unknown_fields(
     if !is_same_type || put.keep.is_empty() || put.names.has_layout_of(&register.names) {
         return Ok(put);
     }
-    let Some(old) = &register.named_by_signature() else { return Ok(put) };
+    let old = register.named_by_signature();
     let (outline, writer, can_ask) = match postcard::from_bytes(&put.keep).map_err(|_| Obstacle::Malformed)? {
         Keep::ByOutline(outline, writer) => (outline, writer, false),
         Keep::OrAsk(outline) => (outline, None, true),
+        Keep::ByClasses(classes) => return by_classes(put, register, &classes),
+        Keep::Merged(..) if old.is_none() => return Ok(put),
         Keep::Merged(version, _) if version != register.version => return Err(Obstacle::NeedsWriter),
         Keep::Merged(_, merged) => return Ok(with_value(put, merged)),
     };
+    let Some(old) = &old else { return Ok(put) };
     // It is nested too deeply to be read without its type.
     let Ok(tree) = decode::<Tree>(old) else {
         if can_ask {
@@ -83,6 +87,21 @@ pub(super) fn with_unknown_fields(
         return Err(doubt(cannot_keep(&name)));
     }
     Ok(put)
+}
+
+fn by_classes(mut put: Put, register: &Register, classes: &str) -> Result<Put, Obstacle> {
+    let classes: Classes = serde_json::from_str(classes).map_err(|_| Obstacle::Malformed)?;
+    if classes.read != Some(register.version)
+        && let (Some(old), Some(new)) = (&register.value, &mut put.value)
+        && let Some(merged) = classes.merge(text(&old.body)?, text(&new.body)?).map_err(Obstacle::Doubt)?
+    {
+        new.body = shards::encode(&merged);
+    }
+    Ok(put)
+}
+
+fn text(body: &[u8]) -> Result<&str, Obstacle> {
+    postcard::from_bytes(body).map_err(|_| Obstacle::Malformed)
 }
 
 fn cannot_keep(field: &str) -> String {

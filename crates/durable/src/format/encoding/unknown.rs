@@ -3,6 +3,9 @@
 //! serde ignores such fields. Their places are found by comparing a stored value with what this build writes for it, and they are
 //! put back into the next value that it writes. A field stays with its struct: at its place, or wherever that has moved unchanged.
 
+pub(crate) mod classes;
+mod json;
+
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -85,7 +88,11 @@ impl Unknown {
 
     /// Puts the unknown fields into a changed value. It fails if it cannot tell which struct a field belongs to.
     pub(crate) fn carry_into(&self, changed: &[u8], place: Place) -> Result<Self, String> {
-        let (known, mut carry) = (decode::<Tree>(changed)?, Carry::default());
+        self.carry_into_tree(decode(changed)?, place)
+    }
+
+    fn carry_into_tree(&self, known: Tree, place: Place) -> Result<Self, String> {
+        let mut carry = Carry::default();
         let mut full = carry.whole(self, &known, place);
         // What is no longer at its place may be elsewhere, unchanged.
         let mut left: HashMap<_, _> = carry.removed.iter().chain(&carry.changed).copied().collect();
