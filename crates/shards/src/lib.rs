@@ -65,7 +65,7 @@ pub use format::{
 pub use host::Host;
 pub use leader::{
     Addressee, Application, Cached, Entry, Gate, Leadership, Owner, Owners, Release, Round, Serving,
-    Snapshot, Splitting,
+    Snapshot, Splitting, Totals,
 };
 pub use replica::Recovery;
 pub use router::{Failed, Members, Router};

@@ -45,6 +45,21 @@ pub struct Gate<R> {
     began: (u64, Instant),
     /// There is a batch to commit.
     pub(super) submitted: Arc<Notify>,
+    /// The loop that commits sleeps until the first batch has this many urgent submissions.
+    pub(super) awaited: usize,
+    totals: Totals,
+}
+
+/// What a [`Gate`] has sent to the log.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Totals {
+    /// Entries with writes.
+    pub entries: u64,
+    /// The application's rows in them, written or deleted.
+    pub rows: u64,
+    /// Their size.
+    pub bytes: u64,
 }
 
 /// What waits at a [`Gate`].
@@ -66,6 +81,10 @@ struct Batch<R> {
     counters: Counters,
     releases: Vec<R>,
     is_in_flight: bool,
+    /// How many of its submissions are not lazy.
+    urgent: usize,
+    /// Rows that did not exist before it.
+    created: Vec<Bytes>,
 }
 
 impl<R: Release> Gate<R> {
@@ -89,6 +108,8 @@ impl<R: Release> Gate<R> {
             numbers: Arc::new(AtomicU64::new(next_number)),
             began: (time_ms, Instant::now()),
             submitted: Arc::default(),
+            awaited: 0,
+            totals: Totals::default(),
         })
     }
 
@@ -164,11 +185,28 @@ impl<R: Release> Gate<R> {
 
     /// Queues writes that commit together, and what is released after them.
     pub fn submit(&mut self, writes: Vec<Write>, releases: impl IntoIterator<Item = R>) {
+        self.push(writes, releases, true);
+    }
+
+    /// Like [`submit`](Self::submit), for work that no caller waits for. It rides in the next entry, and gets one of its own only if
+    /// none follows within 20 ms at most. It keeps its place in the order.
+    pub fn submit_lazily(&mut self, writes: Vec<Write>, releases: impl IntoIterator<Item = R>) {
+        self.push(writes, releases, false);
+    }
+
+    fn push(&mut self, writes: Vec<Write>, releases: impl IntoIterator<Item = R>, is_urgent: bool) {
         let (bytes, counters) = (rows::size(&writes), self.counters);
         let has_room = |batch: &Batch<R>| !batch.is_in_flight && batch.bytes + bytes <= BATCH_BYTES.get();
         if !self.batches.back().is_some_and(has_room) {
-            let (writes, releases) = (Layer::new(), Vec::new());
-            self.batches.push_back(Batch { writes, bytes: 0, counters, releases, is_in_flight: false });
+            self.batches.push_back(Batch {
+                writes: Layer::new(),
+                bytes: 0,
+                counters,
+                releases: Vec::new(),
+                is_in_flight: false,
+                urgent: 0,
+                created: Vec::new(),
+            });
         }
         let batch = self.batches.back_mut().expect("one was just added");
         batch.counters = counters;
@@ -181,7 +219,33 @@ impl<R: Release> Gate<R> {
             assert!(row != rows::COUNTERS && row != rows::REPLICATED, "only the shard writes its own rows");
             batch.writes.insert(row, value);
         }
-        self.submitted.notify_one();
+        batch.urgent += usize::from(is_urgent);
+        if self.is_ripe(self.awaited) {
+            self.submitted.notify_one();
+        }
+    }
+
+    /// Declares that these rows did not exist before the last submission. One that the same batch deletes never reaches the log.
+    pub fn note_created(&mut self, rows: impl IntoIterator<Item = Bytes>) {
+        if let Some(batch) = self.batches.back_mut() {
+            batch.created.extend(rows);
+        }
+    }
+
+    /// How many urgent submissions are not committed yet.
+    pub(super) fn urgent(&self) -> usize {
+        self.batches.iter().map(|batch| batch.urgent).sum()
+    }
+
+    /// Whether the first batch has this many urgent submissions, or can take no more.
+    pub(super) fn is_ripe(&self, wanted: usize) -> bool {
+        self.batches.len() >= BATCHES_MAX.get().min(2) || self.urgent() >= wanted
+    }
+
+    /// What it has dispatched so far.
+    #[must_use]
+    pub fn totals(&self) -> Totals {
+        self.totals
     }
 
     /// Has `release` wait for the last write of a row. Returns false, and makes no release, if that write is committed already.
@@ -234,6 +298,11 @@ impl<R: Release> Gate<R> {
         let (time_ms, next_number) = (self.time_ms(), self.numbers.load(Ordering::Relaxed));
         let batch = self.batches.front_mut()?;
         assert!(!std::mem::replace(&mut batch.is_in_flight, true), "one batch is in flight at a time");
+        for row in batch.created.drain(..) {
+            if batch.writes.get(&row) == Some(&None) {
+                batch.writes.remove(&row);
+            }
+        }
         if batch.writes.is_empty() {
             return Some(Entry(None));
         }
@@ -241,11 +310,15 @@ impl<R: Release> Gate<R> {
         assert!(next_number >= batch.counters.next_number, "no number is given out twice");
         let counters = Counters { time_ms, next_number, ..batch.counters };
         batch.writes.insert(rows::COUNTERS, Some(encode(&counters)));
+        self.totals.rows += batch.writes.len() as u64 - 1;
         if let Some(stamp) = self.stamps.next(&self.clock, batch.writes.len() > 1) {
             batch.writes.insert(rows::STAMP, Some(encode(&stamp)));
         }
         // postcard encodes a map as it does a list of pairs.
-        Some(Entry(Some(encode(&batch.writes))))
+        let entry = encode(&batch.writes);
+        self.totals.entries += 1;
+        self.totals.bytes += entry.len() as u64;
+        Some(Entry(Some(entry)))
     }
 
     /// The batch in flight is applied. Returns what has waited for it.

@@ -1,6 +1,7 @@
 //! The leader's side of a shard, and the traits through which an application runs on it.
 
 mod gate;
+mod linger;
 mod pins;
 mod rounds;
 mod splitting;
@@ -19,7 +20,8 @@ use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub use self::gate::{Cached, Entry, Gate, Release};
+pub use self::gate::{Cached, Entry, Gate, Release, Totals};
+use self::linger::Linger;
 pub use self::rounds::Round;
 pub(crate) use self::rounds::Rounds;
 pub use self::splitting::{Addressee, Owner, Owners, Splitting};
@@ -171,6 +173,7 @@ impl Leadership {
     ) {
         let submitted = Arc::clone(&locked(state).as_mut().submitted);
         let mut round = None;
+        let mut linger = Linger::new(0, Duration::ZERO);
         loop {
             if self.ticks.is_requested.swap(false, Ordering::Relaxed) {
                 locked(state).as_mut().save_time();
@@ -186,12 +189,19 @@ impl Leadership {
                 tokio::task::yield_now().await;
                 continue;
             }
+            if linger.holds(locked(state).as_mut()) {
+                // The other shards must not wait meanwhile.
+                round = None;
+                linger.wait(state).await;
+            }
             round = Some(self.next_round(round).await);
             let entry = locked(state).as_mut().dispatch().expect("only this loop empties the gate");
             let is_committed = self.replicate(entry).await;
             if !is_committed && self.keeps(Rule::FailedEntryEndsServers) {
                 return;
             }
+            let latency = *locked(&self.latency);
+            linger = Linger::new(locked(state).as_mut().urgent(), latency);
             let releases = locked(state).as_mut().committed();
             if is_committed {
                 release(releases);

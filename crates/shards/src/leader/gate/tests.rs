@@ -11,6 +11,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::disk::{Disk, Head, Machine, Unread};
 use crate::format::StoreInfo;
+use crate::leader::linger::Linger;
 use crate::sync::Locked;
 
 /// A release of this many bytes. It must not leave before this number of submissions is committed.
@@ -299,4 +300,67 @@ fn a_blocking_scan_under_a_lock_is_found() {
 #[should_panic = "no row is read from disk under a shard's lock"]
 fn a_blocking_read_under_the_lock_of_the_applied_rows_is_found() {
     with_gate(async |gate| drop(gate.rows.read(|view| view.get(b"r"))));
+}
+
+#[test]
+fn a_row_that_one_batch_creates_and_deletes_never_reaches_the_log() {
+    with_gate(async |mut gate| {
+        let put = |number| (row(number), Some(Bytes::new()));
+        gate.submit(vec![put(1), put(2)], []);
+        gate.note_created([row(1), row(2)]);
+        gate.submit(vec![(row(1), None)], []);
+        let entry = gate.dispatch().unwrap();
+        gate.submit(vec![(row(2), None)], []);
+        apply(&mut gate, entry);
+        assert_eq!(gate.totals().rows, 1);
+        commit(&mut gate);
+        assert_eq!((gate.totals().rows, gate.bytes(&row(2))), (2, Ok(None)));
+    });
+}
+
+/// How long a batch waits after a commit. It has one submission at first, and gets further ones after 1 ms.
+async fn delay_ms(
+    gate: &Mutex<Gate<Waits>>,
+    (under_way, latency_us): (usize, u64),
+    is_lazy: bool,
+    further: usize,
+) -> u128 {
+    let linger = Linger::new(under_way, Duration::from_micros(latency_us));
+    let began = Instant::now();
+    Locked::new(gate).push(Vec::new(), [], !is_lazy);
+    let wait = async {
+        if linger.holds(&Locked::new(gate)) {
+            linger.wait(gate).await;
+        }
+        began.elapsed().as_millis()
+    };
+    let submit = async {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        (0..further).for_each(|_| Locked::new(gate).submit(Vec::new(), []));
+    };
+    let (delay_ms, ()) = tokio::join!(wait, submit);
+    commit(&mut Locked::new(gate));
+    delay_ms
+}
+
+#[test]
+fn a_batch_waits_only_briefly_and_only_on_a_busy_shard_or_if_it_is_lazy() {
+    with_gate(async |gate| {
+        let gate = Mutex::new(gate);
+        for (last_commit, is_lazy, further, expected_ms) in [
+            ((7, 4_000), false, 0, 0),
+            ((8, 500), false, 0, 0),
+            ((8, 4_000), false, 4, 2),
+            ((8, 4_000), false, 5, 1),
+            ((1, 4_000), true, 0, 8),
+            ((1, 4_000), true, 1, 1),
+            ((1, 900_000), true, 0, 20),
+        ] {
+            assert_eq!(
+                delay_ms(&gate, last_commit, is_lazy, further).await,
+                expected_ms,
+                "{last_commit:?} {further}"
+            );
+        }
+    });
 }
