@@ -241,8 +241,11 @@ impl<'a> Token<'a> {
         !self.text.contains(['.', 'e', 'E'])
     }
 
-    fn number(self) -> &'a str {
-        self.text.trim_matches(['"', '+'])
+    /// A `Decimal` ignores underscores.
+    fn number(self) -> Cow<'a, str> {
+        let text = self.text.trim_matches(['"', '+']);
+        let is_grouped = text.bytes().all(|byte| b"0123456789_.+-eE".contains(&byte)) && text.contains('_');
+        if is_grouped { text.replace('_', "").into() } else { text.into() }
     }
 
     fn value(self) -> Option<f64> {
@@ -250,7 +253,7 @@ impl<'a> Token<'a> {
     }
 
     fn normalized(self) -> Option<String> {
-        normalized(self.number())
+        normalized(&self.number())
     }
 
     /// Every type that accepts a short number holds it.
@@ -311,3 +314,17 @@ const TRIALS_MAX: usize = 64;
 const DECIMAL_STEP: f64 = 1e-28;
 /// No `f64` has more significant digits.
 const PLACES_MAX: usize = 767;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn underscores_do_not_hide_a_rounded_decimal() {
+        let given = r#""1.000_000_000_000_000_000_000_000_000_01""#;
+        let written_as =
+            |text: &str| check(given, Narrowing::Rejected, &|json| (json == given).then(|| text.to_owned()));
+        assert!(written_as(r#""1.0000000000000000000000000000""#).is_err());
+        assert_eq!(written_as(given), Ok(()));
+    }
+}
