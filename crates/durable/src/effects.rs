@@ -98,6 +98,10 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     #[doc(hidden)]
     fn send_unlimited<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M);
 
+    /// Like [`send_unlimited`](Self::send_unlimited), for a small message. Within a shard it skips the outbox where it can.
+    #[doc(hidden)]
+    fn send_direct<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M);
+
     /// Whether [`send`](Self::send) would find room for a message to this key. A server that asks first may
     /// [send it](Self::send_unlimited) without the risk of a rollback.
     #[doc(hidden)]
@@ -242,6 +246,11 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
         Effects::of(self).push(Ok(Effect::Unlimited));
     }
 
+    fn send_direct<T: HandleCast<M>, M: Wire>(&mut self, to: &DurableAddr<T>, message: M) {
+        self.send_unlimited(to, message);
+        Effects::of(self).push(Ok(Effect::Direct));
+    }
+
     fn has_room_for<T>(&mut self, to: &DurableAddr<T>) -> bool {
         // Without its leader, or with a malformed key, the turn does not commit.
         let known = Effects::of(self).leader.upgrade().zip(to.parsed().ok());
@@ -364,6 +373,8 @@ pub(crate) enum Effect {
     Send(Message, SentType),
     /// No limit rejects the message of the effect before.
     Unlimited,
+    /// The last message may skip the outbox.
+    Direct,
     /// To a stream. A readable event has its compact form too, in case only that one fits.
     Emit(String, Bytes, Option<Bytes>),
     /// It follows the commit.

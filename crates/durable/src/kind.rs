@@ -16,6 +16,7 @@ pub(crate) use self::any::AnyKind;
 use self::any::{decode, decode_whole};
 use crate::client::TIMEOUT_MAX;
 use crate::first_state::FirstState;
+use crate::format::encoding::trust::Trust;
 use crate::indexes::function::Function;
 use crate::reminders::Retry;
 use crate::server::JsonCheck;
@@ -51,6 +52,7 @@ pub struct Kind<S: GenServer> {
 
 type Reader<S> = fn(&System, &Tagged) -> Result<(S, Ignored), String>;
 
+type OfState = dyn Fn(&dyn Any) -> bool + Send + Sync;
 type CheckCast = dyn Fn(JsonRequest) -> BoxFuture<'static, Result<(), JsonFailure>> + Send + Sync;
 
 pub(crate) struct Options {
@@ -66,6 +68,11 @@ pub(crate) struct Options {
     pub(crate) forbids_put_back: bool,
     /// Deleting a key frees its idempotency keys.
     pub(crate) has_receipts_per_life: bool,
+    /// By the tag of a message, whether a state lets it run before its commit.
+    pub(crate) early: BTreeMap<&'static str, Box<OfState>>,
+    pub(crate) shares_turns: bool,
+    /// In its state and the messages that it sends.
+    pub(crate) trust: Trust,
     build: Option<String>,
     pub(crate) resources: Resources,
     check_cast: Option<Box<CheckCast>>,
@@ -111,6 +118,9 @@ impl<S: GenServer + Wire> Kind<S> {
                 rolls_back_on_err: false,
                 forbids_put_back: false,
                 has_receipts_per_life: false,
+                early: BTreeMap::new(),
+                shares_turns: false,
+                trust: Trust::None,
                 build: None,
                 resources: Resources::default(),
                 check_cast: None,
@@ -249,6 +259,31 @@ impl<S: GenServer + Wire> Kind<S> {
     #[must_use]
     pub fn idempotency_keys_per_life(mut self) -> Self {
         self.options.has_receipts_per_life = true;
+        self
+    }
+
+    /// Lets a server in memory handle this message before it is committed, while `is_safe` holds. The handler must then have no
+    /// effect outside its turn, and start no code that could end the process.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn runs_early<M: Wire>(mut self, is_safe: fn(&S) -> bool) -> Self {
+        self.options.early.insert(M::TAG, Box::new(move |state| state.downcast_ref().is_some_and(is_safe)));
+        self
+    }
+
+    /// Lets consecutive messages that run early share one turn.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shares_turns(mut self) -> Self {
+        self.options.shares_turns = true;
+        self
+    }
+
+    /// Stores small states and sent messages without reading them back. It is for a layer whose tests show that they would.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trusted_types(mut self) -> Self {
+        self.options.trust = Trust::Tested;
         self
     }
 

@@ -1,5 +1,6 @@
 //! The server of one key, whatever its type.
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -71,6 +72,8 @@ pub(crate) trait Server: Send {
     fn compact_bytes(&mut self, source: &Arc<Source>) -> Result<Option<usize>, Error>;
     /// Between two turns only.
     fn effects(&mut self) -> &mut Effects;
+    /// Between two turns only.
+    fn state(&mut self) -> &dyn Any;
 }
 
 impl<S: GenServer + Wire> Server for Stepped<S> {
@@ -207,6 +210,10 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         let (state, _) = self.parts().expect("no turn is running");
         let measure = || postcard::serialize_with_flavor(state, postcard::ser_flavors::Size::default()).ok();
         contain(|| in_state(Some(source), false, measure).0)
+    }
+
+    fn state(&mut self) -> &dyn Any {
+        self.parts().expect("no turn is running").0
     }
 
     fn effects(&mut self) -> &mut Effects {

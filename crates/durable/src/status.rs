@@ -328,6 +328,12 @@ pub struct Counts {
     pub outbox_bytes: u64,
     /// Keys that transactions have locked now.
     pub locked_keys: u64,
+    /// The entries that its present leaders have written to their logs.
+    pub log_entries: u64,
+    /// The rows in those entries.
+    pub log_rows: u64,
+    /// The size of those entries.
+    pub log_bytes: u64,
 }
 
 /// The stored data of one key, from [`DurableAddr::inspect`](crate::DurableAddr::inspect).

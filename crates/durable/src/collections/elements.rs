@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::handle::Handle;
 use crate::format::encoding::identity::Place;
+use crate::format::encoding::trust::Trust;
 use crate::format::encoding::{self, Tree, defaults, forms};
 
 /// Runs a server's code. Its collections write no newer form than this, even those that are not in its state yet.
@@ -24,8 +25,18 @@ pub(crate) fn with_form<T>(newest: Form, code: impl FnOnce() -> T) -> T {
 }
 
 /// Encodes an element, and checks that it can be read again.
-pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, String> {
-    forms::write(value, NEWEST.get())
+pub(super) fn encode<T: Serialize + DeserializeOwned>(value: &T, trust: Trust) -> Result<Bytes, String> {
+    let newest = NEWEST.get();
+    if trust == Trust::None {
+        return forms::write(value, newest);
+    }
+    let unread = forms::encode_as(value, newest)?;
+    if trust.covers(newest, unread.len()) {
+        return Ok(unread);
+    }
+    let checked = forms::write(value, newest);
+    trust.audit(newest, unread.len(), || checked.as_ref() == Ok(&unread));
+    checked
 }
 
 /// Like [`encode`], with the fields of `old` that this build does not know.

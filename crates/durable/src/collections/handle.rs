@@ -11,6 +11,7 @@ use keyed::Key;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use shards::Unread;
 use shards::rows::Span;
 
 use super::elements;
@@ -20,7 +21,7 @@ use crate::format::encoding::keys::Class;
 use crate::format::encoding::{self, ordered};
 use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Page};
-use crate::leader::Leader;
+use crate::leader::{Cached, Leader};
 use crate::sync::locked;
 use crate::turns::running::Activity;
 
@@ -150,7 +151,7 @@ impl Handle {
         if let Some((header, source)) = stored {
             let mut within = span.clone();
             header.clamp(&mut within);
-            let Some(page) = source.read(header.id(), &within, limit, keys).await else {
+            let Some(page) = source.read(header, &within, limit, keys).await else {
                 return self.fail(Error::unavailable("the shard's leader has stopped")).await;
             };
             if let Some(cut) = &page.next {
@@ -330,11 +331,30 @@ impl Source {
     }
 
     /// `None` if the leader has ended, or its disk has failed.
-    async fn read(&self, id: u64, span: &Span, limit: usize, keys: usize) -> Option<Page> {
-        let prefix = rows::collections::elements(&self.key, id);
-        let reading = self.leader.upgrade()?.state().gate.read(ordered::under(&prefix, span), limit);
-        Some(rows::without_prefix(reading.dense_page(keys).await.ok()?, &prefix))
+    async fn read(&self, header: Header, span: &Span, limit: usize, keys: usize) -> Option<Page> {
+        let prefix = rows::collections::elements(&self.key, header.id());
+        let span = ordered::under(&prefix, span);
+        let page = match header {
+            Header::Map { len: 0, .. } => Ok(Page::default()),
+            Header::Map { len: ..=CACHED_ENTRIES_MAX, .. } if !span.is_reverse && !span.is_empty() => {
+                self.leader.upgrade()?.read(|cached| cached_page(cached, &span, limit, keys)).await
+            }
+            Header::Map { .. } | Header::Log { .. } => {
+                let reading = self.leader.upgrade()?.state().gate.read(span, limit);
+                reading.dense_page(keys).await
+            }
+        };
+        Some(rows::without_prefix(page.ok()?, &prefix))
     }
+}
+
+/// A small map is read through its leader's cache, which saves most changes of thread and takes no further memory.
+fn cached_page(cached: &Cached<'_>, span: &Span, limit: usize, keys: usize) -> Result<Page, Unread> {
+    if keys > 1 {
+        return cached.scan(&span.from, &span.until, limit);
+    }
+    let row = cached.bytes(&span.from)?.map(|value| (span.from.clone(), Bytes::copy_from_slice(&value)));
+    Ok(Page { rows: Vec::from_iter(row), next: None })
 }
 
 /// A state that this thread is encoding or decoding.
@@ -373,6 +393,8 @@ pub fn is_named_form() -> bool {
 }
 
 pub(super) const PAGE_ROWS_MAX: usize = 1_024;
+/// The rows of a larger map would only evict those of other keys.
+const CACHED_ENTRIES_MAX: u64 = 512;
 const ONLY_IN_STATE: &str =
     "a `Map` or `Log` can only be in the state of a durable server, not in a reply, message or element";
 const GONE: &str = "this collection is no longer in the state of its durable server";

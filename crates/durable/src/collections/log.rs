@@ -12,6 +12,7 @@ use super::handle::Handle;
 use super::range::Rows;
 use crate::format::encoding::keys::Order;
 use crate::format::encoding::ordered;
+use crate::format::encoding::trust::Trust;
 use crate::format::rows::collections::Header;
 
 /// An append-only sequence of any length, as a field of a durable server's state. Callers can [follow](crate::Durable::follow) it.
@@ -80,8 +81,18 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
     /// Appends an entry, and returns its number.
     #[expect(clippy::needless_pass_by_value, reason = "as `Vec::push` takes it")]
     pub fn push(&mut self, entry: T) -> u64 {
+        self.append(&entry, Trust::None)
+    }
+
+    /// Like `push`, for a [trusted type](crate::Kind::trusted_types).
+    #[doc(hidden)]
+    pub fn push_trusted(&mut self, entry: &T) -> u64 {
+        self.append(entry, Trust::Tested)
+    }
+
+    fn append(&mut self, entry: &T, trust: Trust) -> u64 {
         let Range { start, end } = self.numbers();
-        match elements::encode(&entry) {
+        match elements::encode(entry, trust) {
             Ok(encoded) => {
                 let core = &mut *self.handle.change();
                 core.header = Header::Log { id: core.header.id(), first: start, next: end + 1 };

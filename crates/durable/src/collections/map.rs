@@ -17,6 +17,7 @@ use super::state_keys::order_in_turn;
 use crate::format::encoding::identity::Place;
 use crate::format::encoding::keys::{self, KeyModel, Order};
 use crate::format::encoding::ordered;
+use crate::format::encoding::trust::Trust;
 use crate::format::rows::collections::Header;
 
 /// An ordered map of any size, as a field of a durable server's state. A turn reads and writes only the entries that it uses.
@@ -111,7 +112,17 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     /// The turn fails if those fields may belong to a value that this one replaces. To edit such a row, [`get`](Self::get) it first. Its
     /// texts can change only if it has a field `id`. To replace it, [`remove`](Self::remove) it first.
     pub async fn insert(&mut self, key: K, value: V) -> bool {
-        let encoded = keys::encode(&key).and_then(|key| Ok((key, elements::encode(&value)?)));
+        self.store(key, value, Trust::None).await
+    }
+
+    /// Like `insert`, for a [trusted type](crate::Kind::trusted_types).
+    #[doc(hidden)]
+    pub async fn insert_trusted(&mut self, key: K, value: V) -> bool {
+        self.store(key, value, Trust::Tested).await
+    }
+
+    async fn store(&mut self, key: K, value: V, trust: Trust) -> bool {
+        let encoded = keys::encode(&key).and_then(|key| Ok((key, elements::encode(&value, trust)?)));
         let Ok((key, mut encoded)) = encoded.inspect_err(|reason| self.handle.reject(reason)) else {
             return false;
         };

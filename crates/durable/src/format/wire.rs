@@ -63,6 +63,8 @@ pub(crate) enum Operation {
     SkipEvent { stream: String, consumer: String, event: String },
     /// Whether a message waits there for a key that begins with `prefix`. It needs version 4 of the store.
     HasMessages { prefix: Key, place: MessagePlace },
+    /// Like `Finish`, for several attempts that have committed. It needs version 4 of the store.
+    FinishAll(Vec<(u64, Vec<Key>)>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -92,6 +94,7 @@ impl Operation {
             Self::Deliver { .. }
                 | Self::Prepare { .. }
                 | Self::Finish { .. }
+                | Self::FinishAll(_)
                 | Self::Resolve(_)
                 | Self::Call(Call { identity: Identity::Part { .. }, .. })
         )

@@ -1,5 +1,6 @@
 //! What a leader does with a kind, without knowing the type of its state.
 
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -54,6 +55,9 @@ pub(crate) trait AnyKind: Send + Sync {
 
     /// Reads a stored state, and returns its values in the indexes. So these never depend on a field that is not stored.
     fn examine(&self, system: &System, stored: &Tagged) -> Result<(Values, Ignored), Unsound>;
+
+    /// The values in the indexes of a state of this kind.
+    fn values(&self, state: &dyn Any) -> Result<Values, Unsound>;
 
     /// Reads a stored state, and encodes it again.
     fn rewrite(&self, system: &System, stored: &Tagged, form: Form) -> Result<(Bytes, Ignored), String>;
@@ -127,11 +131,16 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 
     fn examine(&self, system: &System, stored: &Tagged) -> Result<(Values, Ignored), Unsound> {
         let (state, ignored) = self.read(system, stored, None).map_err(Unsound::Unreadable)?;
+        Ok((self.values(&state)?, ignored))
+    }
+
+    fn values(&self, state: &dyn Any) -> Result<Values, Unsound> {
+        let state = state.downcast_ref().expect("it is a state of this kind");
         let values = |(name, index): &(String, Function<S>)| {
-            let values = index.values(&state);
+            let values = index.values(state);
             Ok((name.clone(), values.map_err(|reason| Unsound::Index { name: name.clone(), reason })?))
         };
-        Ok((self.indexes.iter().map(values).collect::<Result<_, _>>()?, ignored))
+        self.indexes.iter().map(values).collect()
     }
 
     fn rewrite(&self, system: &System, stored: &Tagged, form: Form) -> Result<(Bytes, Ignored), String> {

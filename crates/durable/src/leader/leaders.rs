@@ -62,6 +62,10 @@ impl Leaders {
             }
             status.counts.active_keys += state.mailboxes.len() as u64;
             status.counts.locked_keys += state.locks.len() as u64;
+            let totals = state.gate.totals();
+            status.counts.log_entries += totals.entries;
+            status.counts.log_rows += totals.rows;
+            status.counts.log_bytes += totals.bytes;
             status.problems.extend(state.locks.problems());
             status.counts.outbox_bytes += state.gate.counters.outbox_bytes;
             status.problems.extend(state.failing.list().map(Problem::Failing));

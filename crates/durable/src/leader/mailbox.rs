@@ -181,6 +181,14 @@ impl Mailboxes {
         mailbox.due_ms = mailbox.due_ms.max(Some(due_ms));
     }
 
+    /// Has a key look at its inbox, if it is in memory. Returns whether it is.
+    pub(crate) fn wake_if_active(&mut self, key: &Key) -> bool {
+        let Some(mailbox) = self.active.get_mut(key) else { return false };
+        mailbox.due_ms.get_or_insert(0);
+        mailbox.activity.wake.notify_one();
+        true
+    }
+
     /// Like [`wake`](Self::wake), for a task of the leader that has checked for [room](Self::room_to_remind).
     pub(crate) fn remind(&mut self, leader: &Arc<Leader>, key: &Key, due_ms: u64) {
         let mailbox = self.activate(leader, key);

@@ -120,6 +120,13 @@ pub(crate) enum Release {
     Signal(oneshot::Sender<()>),
 }
 
+#[derive(Clone, Copy)]
+pub(crate) enum Urgency {
+    Urgent,
+    /// Only a clean-up waits for the commit, so it [rides in the next entry](Gate::submit_lazily).
+    Lazy,
+}
+
 impl AsMut<Gate<Release>> for State {
     fn as_mut(&mut self) -> &mut Gate<Release> {
         &mut self.gate
@@ -198,21 +205,37 @@ impl Leader {
         Ok(leader)
     }
 
-    fn release(self: &Arc<Self>, release: Release) {
-        match release {
-            Release::Reply(responder, reply) => self.term.reply(&reply, responder),
-            Release::Publish(publication) => self.node.publish(publication),
-            Release::Forward(target) => outbox::forward(self, target),
-            Release::Change(change) => self.state().feed.iter_mut().for_each(|feed| feed.record(&change)),
-            Release::Wake(key, due_ms) => self.state().mailboxes.wake(self, &key, due_ms),
-            Release::Decided(attempt, held) => self.spawn(home::announce(Arc::clone(self), attempt, held)),
-            Release::Signal(sender) => drop(sender.send(())),
+    /// Carries out what has waited for one entry.
+    fn release(self: &Arc<Self>, releases: Vec<Release>) {
+        let mut decided = Vec::new();
+        for release in releases {
+            match release {
+                Release::Reply(responder, reply) => self.term.reply(&reply, responder),
+                Release::Publish(publication) => self.node.publish(publication),
+                Release::Forward(target) => outbox::forward(self, target),
+                Release::Change(change) => self.state().feed.iter_mut().for_each(|feed| feed.record(&change)),
+                Release::Wake(key, due_ms) => self.state().mailboxes.wake(self, &key, due_ms),
+                Release::Decided(attempt, held) => decided.push((attempt, held)),
+                Release::Signal(sender) => drop(sender.send(())),
+            }
         }
+        home::announce_all(self, decided);
+        self.committed.notify_waiters();
     }
 
     /// Queues writes that commit together, and what is released after them.
     pub(crate) fn submit(
         &self,
+        state: &mut State,
+        writes: Vec<Write>,
+        releases: impl IntoIterator<Item = Release>,
+    ) {
+        self.submit_as(Urgency::Urgent, state, writes, releases);
+    }
+
+    pub(crate) fn submit_as(
+        &self,
+        urgency: Urgency,
         state: &mut State,
         writes: Vec<Write>,
         releases: impl IntoIterator<Item = Release>,
@@ -224,7 +247,13 @@ impl Leader {
         }
         // A task may still run just after the end. The gate takes its writes, so that it reads what it has written.
         let is_over = state.is_over;
-        state.gate.submit(writes, changes.into_iter().chain(releases).filter(|_| !is_over));
+        let is_watched = !changes.is_empty();
+        let releases = changes.into_iter().chain(releases).filter(|_| !is_over);
+        match urgency {
+            Urgency::Lazy if !is_watched => state.gate.submit_lazily(writes, releases),
+            Urgency::Lazy | Urgency::Urgent => state.gate.submit(writes, releases),
+        }
+        state.gate.note_created(state.inboxes.take_created());
     }
 
     /// Sends a reply when all that has been written so far is committed, and a quorum has confirmed this leader since.
@@ -291,15 +320,9 @@ impl Leader {
 impl Serving for Leader {
     fn commit(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let release_all = |releases| {
-                for release in releases {
-                    self.release(release);
-                }
-                self.committed.notify_waiters();
-            };
             netkernel::host::select! {
                 biased;
-                () = self.term.commit(&self.state, release_all) => {}
+                () = self.term.commit(&self.state, |releases| self.release(releases)) => {}
                 () = self.restart.notified() => {}
             }
         })

@@ -26,7 +26,7 @@ impl Leader {
                 return Reply::retry("the shard's leader has a backlog of uncommitted writes")
                     .send(responder);
             }
-            Operation::Prepare { .. } | Operation::Finish { .. } => Vec::new(),
+            Operation::Prepare { .. } | Operation::Finish { .. } | Operation::FinishAll(_) => Vec::new(),
             other => self.state().locks.read_by(other),
         };
         let Some((first, _)) = prepared.first().cloned() else {
@@ -119,7 +119,10 @@ impl Leader {
                 self.reply(state, responder, Reply::done(&is_prepared));
             }
             Operation::Finish { attempt, keys, commits } => {
-                self.spawn(locks::finish_all(leader(), (attempt, keys), commits, responder));
+                self.spawn(locks::finish_all(leader(), vec![(attempt, keys)], commits, responder));
+            }
+            Operation::FinishAll(attempts) => {
+                self.spawn(locks::finish_all(leader(), attempts, true, responder))
             }
             Operation::Resolve(attempt) => self.spawn(home::resolve(leader(), attempt, responder)),
             Operation::Settle { key, commits } => {

@@ -37,6 +37,7 @@ impl Splitting for Leaders {
             // The snapshot of a backup may be older than the split.
             Operation::Prepare { .. }
             | Operation::Finish { .. }
+            | Operation::FinishAll(_)
             | Operation::Resolve(_)
             | Operation::Backup(_, BackupStep::Read(..) | BackupStep::Close) => Addressee::Number,
             // A forwarded operation counts as a member's.

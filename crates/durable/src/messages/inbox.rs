@@ -8,7 +8,7 @@ use genserver::Tagged;
 use keyed::Key;
 use netkernel::Responder;
 use netkernel::host::Limit;
-use shards::{Broken, Gate, Rule, ShardId, encode};
+use shards::{Broken, Gate, Loader, Rule, ShardId, encode};
 
 use super::calls::InboxChanges;
 use crate::error::Error;
@@ -17,12 +17,16 @@ use crate::format::rows::reminders::{Scheduled, message, reschedule, scheduled};
 use crate::format::rows::{self, Write};
 use crate::format::wire::{FullInbox, Message, Reply};
 use crate::kind;
-use crate::leader::{Leader, Release};
+use crate::leader::{Leader, Release, State};
 use crate::reminders::failing;
 
 /// The sizes of the inboxes that are in use or long. Any other is cheap to count.
 #[derive(Default)]
-pub(crate) struct Inboxes(BTreeMap<Key, Size>);
+pub(crate) struct Inboxes {
+    sizes: BTreeMap<Key, Size>,
+    /// The rows of the messages that are about to be submitted.
+    created: Vec<Bytes>,
+}
 
 /// The size of the first messages of an inbox. They leave at its front and arrive at its end, so a count can pause between pages.
 #[derive(Clone)]
@@ -54,17 +58,23 @@ impl Inboxes {
         key: &Key,
         sent: Tagged,
     ) -> Bytes {
-        if let Some(size) = self.0.get_mut(key).filter(|size| size.uncounted.is_none()) {
+        if let Some(size) = self.sizes.get_mut(key).filter(|size| size.uncounted.is_none()) {
             (size.messages, size.bytes) = (size.messages + 1, size.bytes + sent.body.len());
         }
         let row = message(key, gate.next_number());
+        let earlier = writes.len();
         reschedule(writes, row.clone(), None, Some(&Scheduled::once(0, sent)));
+        self.created.extend(writes[earlier..].iter().map(|(row, _)| row.clone()));
         row
+    }
+
+    pub(crate) fn take_created(&mut self) -> impl Iterator<Item = Bytes> {
+        self.created.drain(..)
     }
 
     /// A message of this size has left the front of a key's inbox, or any place that is counted.
     pub(crate) fn dequeue(&mut self, key: &Key, bytes: usize) {
-        if let Some(size) = self.0.get_mut(key) {
+        if let Some(size) = self.sizes.get_mut(key) {
             assert!(
                 size.uncounted.is_some() || size.messages > 0,
                 "a message leaves the inbox that has counted it"
@@ -75,7 +85,7 @@ impl Inboxes {
 
     /// Like [`dequeue`](Self::dequeue), for a message at any place.
     pub(super) fn remove(&mut self, key: &Key, row: &Bytes, bytes: usize) {
-        let uncounted = self.0.get(key).and_then(|size| size.uncounted.as_ref());
+        let uncounted = self.sizes.get(key).and_then(|size| size.uncounted.as_ref());
         if uncounted.is_none_or(|uncounted| row < uncounted) {
             self.dequeue(key, bytes);
         }
@@ -83,20 +93,44 @@ impl Inboxes {
 
     /// The key is not in memory.
     pub(crate) fn forget_if_short(&mut self, key: &Key) {
-        if self.0.get(key).is_some_and(|size| !size.is_long()) {
-            self.0.remove(key);
+        if self.sizes.get(key).is_some_and(|size| !size.is_long()) {
+            self.sizes.remove(key);
         }
     }
 
     fn size(&mut self, key: &Key) -> &mut Size {
         let unknown = || Size { messages: 0, bytes: 0, uncounted: Some(message(key, 0)), has_task: false };
-        self.0.entry(key.clone()).or_insert_with(unknown)
+        self.sizes.entry(key.clone()).or_insert_with(unknown)
     }
 }
 
 /// Whether at least `limit` messages wait for a key, or the most bytes that an inbox takes.
 pub(crate) async fn is_full(leader: &Leader, key: &Key, limit: usize) -> Result<bool, Broken> {
     Ok(count(leader, key, |size| size.reaches(limit)).await?.reaches(limit))
+}
+
+/// Whether another message leaves an inbox below its limit, as far as that is known without the disk. If so, wake the key.
+pub(super) fn has_known_room(leader: &Leader, state: &mut State, key: &Key) -> bool {
+    let has_room = |size: &Size| size.uncounted.is_none() && !size.reaches(limit(leader, key) - 1);
+    if let Some(size) = state.inboxes.sizes.get(key) {
+        return has_room(size);
+    }
+    let empty = Size { messages: 0, bytes: 0, uncounted: None, has_task: false };
+    let end = rows::end_of(&scheduled(key));
+    let page = state.gate.cached(&Loader::default()).scan(&message(key, 0), &end, DELETED_ROWS_MAX);
+    let is_empty = page.is_ok_and(|page| page.rows.is_empty() && page.next.is_none());
+    if !is_empty || !has_room(&empty) {
+        return false;
+    }
+    state.inboxes.sizes.insert(key.clone(), empty);
+    true
+}
+
+/// Wakes a key for its new messages: now if it may [run them early](crate::Kind::runs_early), or else by the returned release.
+pub(super) fn wake(leader: &Leader, state: &mut State, key: &Key) -> Option<Release> {
+    let is_early = leader.node.kind(key.kind()).is_ok_and(|kind| !kind.options().early.is_empty());
+    let is_woken = is_early && state.mailboxes.wake_if_active(key);
+    (!is_woken).then(|| Release::Wake(key.clone(), 0))
 }
 
 /// Continues the count of an inbox to its end, or until it has enough. Several tasks may do that at once.
@@ -154,7 +188,7 @@ pub(crate) async fn receive(
     }
     let source = received(source, generation);
     let mut needed = vec![source.clone()];
-    needed.extend(keys.iter().filter(|key| !leader.state().inboxes.0.contains_key(*key)).map(scheduled));
+    needed.extend(keys.iter().filter(|key| !leader.state().inboxes.sizes.contains_key(*key)).map(scheduled));
     leader.prefetch(needed).await?;
     if !store(&leader, source, messages, &keys).await? {
         Reply::retry("the shard is temporarily not accepting messages").send(responder);
@@ -198,7 +232,8 @@ async fn store(
         highest = highest.max(Some(number));
     }
     changes.writes.extend(highest.map(|highest| (source, Some(encode(&highest)))));
-    changes.submit(leader, state, keys.iter().map(|key| Release::Wake(key.clone(), 0)).collect());
+    let wakes = keys.iter().filter_map(|key| wake(leader, state, key)).collect();
+    changes.submit(leader, state, wakes);
     Ok(true)
 }
 
@@ -229,6 +264,8 @@ async fn report(leader: &Leader, key: Key) -> Result<FullInbox, Broken> {
 }
 
 const INBOX_BYTES_MAX: usize = 64 << 20;
+/// They are passed under the leader's lock.
+const DELETED_ROWS_MAX: usize = 16;
 const LONG_MESSAGES: usize = 256;
 const LONG_BYTES: usize = 1 << 20;
 const PAGE_ROWS: Limit = Limit::new("rows of a page of an inbox", 1_024, 1);

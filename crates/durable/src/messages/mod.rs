@@ -6,8 +6,11 @@
 //!
 //! A shard accepts every message, because one that it rejected would hold up those to other keys. It reports a full inbox instead.
 //! The sending shard then rejects the turns that send to that key.
+//!
+//! A [`direct`] message within one shard skips the outbox.
 
 pub(crate) mod calls;
+pub(crate) mod direct;
 pub(crate) mod inbox;
 pub(crate) mod outbox;
 pub(crate) mod search;

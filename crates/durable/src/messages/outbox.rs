@@ -18,11 +18,13 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::calls;
+use super::direct::{self, Undelivered};
 use crate::error::Error;
 use crate::format::rows::messages::{outbox, parse_numbered};
+use crate::format::rows::transactions::TurnRecord;
 use crate::format::rows::{self, Page, Row, Write};
 use crate::format::wire::{FullInbox, Message, Operation, Withdraw};
-use crate::leader::{Leader, Release, State};
+use crate::leader::{Leader, Release, State, Urgency};
 use crate::reminders::failing::Failure;
 use crate::status::{Problem, REPORTED_MAX};
 
@@ -37,6 +39,7 @@ pub(crate) struct Outbox {
     queued: BTreeMap<ShardId, u64>,
     /// The keys whose inboxes are full, and the keys that each waits for. A task asks until it has room.
     full: BTreeMap<Key, Vec<Key>>,
+    pub(super) own: Undelivered,
 }
 
 /// The messages of one turn, numbered and encoded. [`send`] must follow when they are submitted.
@@ -78,7 +81,12 @@ impl Acknowledged {
             let bytes = page.rows.iter().map(|(_, value)| value.len() as u64).sum();
             state.gate.counters.outbox_bytes = state.gate.counters.outbox_bytes.saturating_sub(bytes);
             state.outbox.queued.entry(target).and_modify(|queued| *queued = queued.saturating_sub(bytes));
-            leader.submit(&mut state, page.rows.into_iter().map(|(row, _)| (row, None)).collect(), []);
+            leader.submit_as(
+                Urgency::Lazy,
+                &mut state,
+                page.rows.into_iter().map(|(row, _)| (row, None)).collect(),
+                [],
+            );
             span.advance(page.next);
         }
         Ok(())
@@ -88,7 +96,14 @@ impl Acknowledged {
 impl Outbox {
     pub(crate) fn new(store: StoreInfo) -> Self {
         let (separate, forwarding, queued, full) = Default::default();
-        Self { targets: ShardMap::founding(store), separate, forwarding, queued, full }
+        Self {
+            targets: ShardMap::founding(store),
+            separate,
+            forwarding,
+            queued,
+            full,
+            own: Undelivered::default(),
+        }
     }
 
     /// It keeps each shard that has had a queue under this leader, even if that is undone.
@@ -160,6 +175,35 @@ pub(crate) fn number(leader: &Leader, state: &State, messages: &[Message]) -> Ou
     outgoing
 }
 
+/// Like [`send`], for the messages of a turn. Some of them may be [`direct`].
+pub(crate) fn send_from(
+    leader: &Leader,
+    state: &mut State,
+    (from, record): (&Key, &TurnRecord),
+    outgoing: Outgoing,
+) -> (Vec<Write>, Vec<Release>) {
+    let Outgoing { writes: numbered, mut bytes } = outgoing;
+    let mut writes = Vec::new();
+    let mut wakes = Vec::new();
+    for (place, (message, (row, value))) in record.messages.iter().zip(numbered).enumerate() {
+        let (target, number) = parse_numbered(&row).expect("it is a row of the outbox");
+        if target == leader.term.shard {
+            if record.direct.contains(&place)
+                && direct::try_store(leader, state, (from, message), (&mut writes, &mut wakes))
+            {
+                bytes.entry(target).and_modify(|bytes| *bytes -= value.map_or(0, |value| value.len() as u64));
+                continue;
+            }
+            state.outbox.own.add(from, &message.to, number);
+        }
+        writes.push((row, value));
+    }
+    bytes.retain(|_, bytes| *bytes > 0);
+    let (writes, mut releases) = send(state, Outgoing { writes, bytes });
+    releases.append(&mut wakes);
+    (writes, releases)
+}
+
 /// Counts prepared messages, and returns their writes and what must follow their commit.
 pub(crate) fn send(state: &mut State, Outgoing { writes, bytes }: Outgoing) -> (Vec<Write>, Vec<Release>) {
     for (target, bytes) in &bytes {
@@ -196,6 +240,10 @@ pub(crate) fn resume(leader: &Arc<Leader>) -> Result<(), Broken> {
         next = Some(rows::after(&outbox(queue, u64::MAX)));
     }
     let mut state = leader.state();
+    if targets.contains(&term.shard) {
+        let next_number = state.gate.next_number();
+        state.outbox.own.inherit(next_number);
+    }
     for target in &targets {
         let bytes = state.gate.counters.outbox_bytes;
         state.outbox.queued.insert(*target, bytes);
@@ -259,6 +307,10 @@ async fn deliver_all(leader: Arc<Leader>, target: ShardId, more: Arc<Notify>) ->
         if let Some((last, _)) = found.last() {
             from = rows::after(last);
             deliver(&leader, &found, &mut delayed_below).await?;
+            if target == leader.term.shard {
+                let (_, number) = leader.term.health.parsed(parse_numbered(last))?;
+                leader.state().outbox.own.delivered(number);
+            }
             if acknowledged.add(found) {
                 acknowledged.delete(&leader, target).await?;
             }

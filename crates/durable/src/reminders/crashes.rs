@@ -44,7 +44,7 @@ impl Takeover {
     }
 
     /// Whether an earlier leader may have begun the item's turn. A failure may have moved its due time since.
-    fn suspects(&self, item: &Item) -> bool {
+    pub(crate) fn suspects(&self, item: &Item) -> bool {
         match item.scheduled.due_ms {
             _ if item.scheduled.failures > 0 => true,
             0 if item.name.is_none() => self.has_found(&item.key, &item.row),

@@ -56,11 +56,19 @@ impl Plan {
 
     /// Like [`Items::apply`], without the key's task.
     pub(crate) fn apply(self, state: &mut State, key: &Key) -> Vec<Write> {
-        let Self { mut writes, earliest_ms, latest_set_ms, dequeued, .. } = self;
+        let Self { mut writes, earliest_ms, latest_set_ms, dequeued, shared, .. } = self;
         earliest_ms.into_iter().for_each(|due_ms| state.timers.expect_due(due_ms));
-        dequeued.into_iter().for_each(|bytes| state.inboxes.dequeue(key, bytes));
+        dequeued.into_iter().chain(shared).for_each(|bytes| state.inboxes.dequeue(key, bytes));
         writes.extend(latest_set_ms.and_then(|set_ms| state.timers.corrections.counted_from(set_ms)));
         writes
+    }
+
+    /// Deletes the messages that follow the one whose turn this is.
+    pub(crate) fn share_turn(&mut self, messages: Vec<Item>) {
+        for Item { row, scheduled, .. } in messages {
+            self.shared.push(scheduled.message.body.len());
+            self.write(row, None, Some(scheduled.due_ms), None);
+        }
     }
 
     /// Replaces or deletes an item.
@@ -94,8 +102,13 @@ impl Items {
     /// An item that is due and committed. One that is not committed yet wakes the key again.
     ///
     /// A reminder's side effects must follow its commit. And if an item ended the process before it was stored, its sender would
-    /// bring it to every new leader. Only a cast from outside runs at once, so that its sender's next call sees its effect.
-    pub(crate) async fn next_due(&mut self, until_ms: u64) -> Result<Option<Item>, Broken> {
+    /// bring it to every new leader. A cast from outside runs at once, so that its sender's next call sees its effect. So does a
+    /// message that [`is_early`](crate::Kind::runs_early).
+    pub(crate) async fn next_due(
+        &mut self,
+        until_ms: u64,
+        mut is_early: impl FnMut(&Item) -> bool,
+    ) -> Result<Option<Item>, Broken> {
         for is_inbox in [self.is_inbox_first, !self.is_inbox_first] {
             let first = if is_inbox {
                 self.next_message(until_ms).await?
@@ -105,12 +118,34 @@ impl Items {
             let Some(item) = first.filter(|item| item.scheduled.due_ms <= until_ms) else { continue };
             let wake = || Release::Wake(self.key.clone(), until_ms);
             let is_cast = self.casts.front() == Some(&item.row) && self.casts.pop_front().is_some();
-            if is_cast || !self.leader.state().gate.await_row(&item.row, wake) {
+            if is_cast || is_early(&item) || !self.leader.state().gate.await_row(&item.row, wake) {
                 self.is_inbox_first = !is_inbox;
                 return Ok(Some(item));
             }
         }
         Ok(None)
+    }
+
+    /// Some of the messages that follow the first of the inbox. They may not be committed.
+    pub(crate) async fn following(&self, first: &Item, limit: usize) -> Result<Vec<Item>, Broken> {
+        let from = rows::after(&first.row);
+        // A cast from outside has a turn of its own.
+        let until = self.casts.front().cloned().unwrap_or_else(|| rows::end_of(&scheduled(&self.key)));
+        let page = self.leader.read(|cached| cached.scan(&from, &until, limit)).await?;
+        let item = |(row, value): (Bytes, Bytes)| {
+            Ok(Item {
+                key: self.key.clone(),
+                row,
+                name: None,
+                scheduled: self.leader.term.health.decode(&value)?,
+            })
+        };
+        page.rows.into_iter().map(item).collect()
+    }
+
+    /// A turn has deleted the messages up to this row, so no read needs to pass them.
+    pub(crate) fn skip_past(&mut self, row: &[u8]) {
+        self.inbox_from = rows::after(row);
     }
 
     /// Whether the first message or the earliest reminder is due, and passes a test.

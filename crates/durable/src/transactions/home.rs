@@ -27,7 +27,7 @@ use crate::format::rows::transactions::{decision, parse_decision};
 use crate::format::rows::turns::StoredReceipt;
 use crate::format::signed;
 use crate::format::wire::{self, Attempt, Decided, Fate, Identity, Operation, Part, Reply, TURN_BYTES_MAX};
-use crate::leader::{Cached, Leader, Release, State};
+use crate::leader::{Cached, Leader, Release, State, Urgency};
 use crate::turns::receipts::{Answer, LastCall, RequestId, write_receipt};
 
 /// The transactions that a leader is running.
@@ -261,8 +261,46 @@ async fn finish(leader: &Leader, shard: ShardId, operation: Operation) -> bool {
         .is_ok()
 }
 
+/// Announces the decisions of one entry. Those for the same single shard share a message.
+pub(crate) fn announce_all(leader: &Arc<Leader>, decided: Vec<(u64, Held)>) {
+    let can_share = decided.len() > 1
+        && leader.has_version(FINISH_ALL_VERSION).unwrap_or(false)
+        && leader.term.keeps(Rule::KeepDecisions);
+    let mut by_shard = BTreeMap::<ShardId, Vec<_>>::new();
+    for (attempt, mut held) in decided {
+        if can_share
+            && held.len() == 1
+            && let Some((shard, keys)) = held.pop_first()
+        {
+            by_shard.entry(shard).or_default().push((attempt, keys));
+        } else {
+            leader.spawn(announce(Arc::clone(leader), attempt, held));
+        }
+    }
+    for (shard, attempts) in by_shard {
+        leader.spawn(announce_together(Arc::clone(leader), shard, attempts));
+    }
+}
+
+/// After a failure each decision is retried alone.
+async fn announce_together(
+    leader: Arc<Leader>,
+    shard: ShardId,
+    attempts: Vec<(u64, Vec<Key>)>,
+) -> Result<(), Broken> {
+    if finish(&leader, shard, Operation::FinishAll(attempts.clone())).await {
+        let writes = attempts.into_iter().map(|(attempt, _)| (decision(attempt), None)).collect();
+        leader.submit_as(Urgency::Lazy, &mut leader.state(), writes, []);
+        return Ok(());
+    }
+    for (attempt, keys) in attempts {
+        leader.spawn(announce(Arc::clone(&leader), attempt, Held::from([(shard, keys)])));
+    }
+    Ok(())
+}
+
 /// Tells the other shards of a committed decision until all have committed the outcome, and then deletes it.
-pub(crate) async fn announce(leader: Arc<Leader>, attempt: u64, held: Held) -> Result<(), Broken> {
+async fn announce(leader: Arc<Leader>, attempt: u64, held: Held) -> Result<(), Broken> {
     let tell = async |(shard, keys): (ShardId, Vec<Key>)| {
         while !finish(&leader, shard, Operation::Finish { attempt, keys: keys.clone(), commits: true }).await
         {
@@ -296,7 +334,7 @@ async fn forget(leader: &Leader, attempt: u64) {
     let state = &mut *leader.state();
     if state.transactions.finished.contains(&attempt) {
         let writes = state.transactions.finished.drain(..).map(|attempt| (decision(attempt), None)).collect();
-        leader.submit(state, writes, []);
+        leader.submit_as(Urgency::Lazy, state, writes, []);
     }
 }
 
@@ -333,6 +371,8 @@ pub(crate) async fn resolve(
     Ok(())
 }
 
+/// The version of the store from which every leader knows [`Operation::FinishAll`].
+const FINISH_ALL_VERSION: u32 = 4;
 const RUNNING_BYTES_MAX: usize = 64 << 20;
 /// What a running transaction and each of its calls take besides the messages.
 const TRANSACTION_BYTES: usize = 4_096;

@@ -22,7 +22,7 @@ use crate::format::rows::transactions::{Prepared, TurnRecord, parse_prepared, pr
 use crate::format::rows::{self, Row, Write};
 use crate::format::wire::{Attempt, Fate, Operation, Reply, Table};
 use crate::indexes::{self, Entries};
-use crate::leader::{Cached, Leader, Release, State};
+use crate::leader::{Cached, Leader, Release, State, Urgency};
 use crate::status::{Problem, REPORTED_MAX};
 
 #[derive(Default)]
@@ -224,21 +224,26 @@ pub(super) fn free(
     leader.unlocked.notify_waiters();
 }
 
-/// Carries out a home's decision. It may be repeated.
+/// Carries out a home's decisions. It may be repeated.
+///
+/// The keys are free at once, because the home keeps each decision until this reply, which follows the commit.
 pub(crate) async fn finish_all(
     leader: Arc<Leader>,
-    (attempt, keys): (u64, Vec<Key>),
+    attempts: Vec<(u64, Vec<Key>)>,
     commits: bool,
     responder: Responder,
 ) -> Result<(), Broken> {
-    let read = |state: &State, cached: &Cached<'_>| {
-        keys.iter().map(|key| read_entries(state, cached, key)).collect::<Result<Vec<_>, _>>()
-    };
-    let (mut state, entries) = leader.lock_with(read).await?;
-    for key in keys.iter().zip(&entries) {
-        finish(&leader, &mut state, attempt, key, commits);
+    for (attempt, keys) in attempts {
+        let read = |state: &State, cached: &Cached<'_>| {
+            keys.iter().map(|key| read_entries(state, cached, key)).collect::<Result<Vec<_>, _>>()
+        };
+        let (mut state, entries) = leader.lock_with(read).await?;
+        for key in keys.iter().zip(&entries) {
+            finish(&leader, &mut state, attempt, key, commits);
+        }
     }
-    leader.reply(&mut state, responder, Reply::done(&()));
+    let reply = Release::Reply(responder, Reply::done(&()));
+    leader.submit_as(Urgency::Lazy, &mut leader.state(), Vec::new(), [reply]);
     Ok(())
 }
 
@@ -251,10 +256,16 @@ pub(super) fn finish(
 ) {
     // The home has committed only what was prepared.
     let commits = commits && state.locks.held(key, attempt).is_some_and(|lock| lock.stage != Stage::Ran);
+    let causes_work = |lock: &mut Lock| {
+        let TurnRecord { messages, events, items, .. } = &lock.turn.record;
+        !messages.is_empty() || !events.is_empty() || items.earliest_ms.is_some()
+    };
+    let urgency =
+        if state.locks.held(key, attempt).is_some_and(causes_work) { Urgency::Urgent } else { Urgency::Lazy };
     let (mut writes, mut releases) = (Vec::new(), Vec::new());
     free(leader, state, (key, entries), (attempt, commits), (&mut writes, &mut releases));
     if !writes.is_empty() {
-        leader.submit(state, writes, releases);
+        leader.submit_as(urgency, state, writes, releases);
     }
 }
 

@@ -15,7 +15,7 @@ use crate::format::rows::reminders::STANDBY_MS;
 use crate::format::rows::transactions::{Emitted, TurnRecord};
 use crate::format::wire::Message;
 use crate::leader::Release;
-use crate::reminders::items::Wanted;
+use crate::reminders::items::{Item, Wanted};
 use crate::server::contain;
 use crate::turns::naming::Namer;
 
@@ -27,6 +27,10 @@ pub(super) struct Changes {
     pub(super) messages: Vec<Message>,
     /// The places of the messages that no limit rejects.
     pub(super) unlimited: BTreeSet<usize>,
+    /// The places of those that may skip the outbox.
+    pub(super) direct: BTreeSet<usize>,
+    /// The messages after the first that have shared the turn.
+    pub(super) shared: Vec<Item>,
     pub(super) events: Vec<Emitted>,
     pub(super) releases: Vec<Release>,
     /// What field names add to the state and the messages.
@@ -78,7 +82,7 @@ impl Active {
         };
         let (mut changes, mut namer) = (
             Changes { state, ..Changes::default() },
-            Namer::new(&self.leader, stored.has_names, stored.newest),
+            Namer::new(&self.leader, stored.has_names, stored.newest).with_trust(kind.options().trust),
         );
         let mut readable_bytes = 0;
         for effect in server.effects().take()? {
@@ -100,6 +104,7 @@ impl Active {
                         .push(Message { to, message: namer.name(message, transcoder, signature)? });
                 }
                 Effect::Unlimited => changes.unlimited.extend(changes.messages.len().checked_sub(1)),
+                Effect::Direct => changes.direct.extend(changes.messages.len().checked_sub(1)),
                 Effect::Emit(stream, mut value, compact) => {
                     let undeclared = || {
                         Error::rolled_back(format_args!(

@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use genserver::Tagged;
+use genserver::{Outcome, Tagged};
 use netkernel::Responder;
 use shards::{Broken, Rule, encode};
 
@@ -131,13 +131,18 @@ impl Active {
     /// Runs the staged message within its kind's time limit and `limit`.
     pub(super) async fn run_handler(&mut self, is_retry: bool, limit: Duration) -> Result<Changes, Error> {
         self.follow_version()?;
+        let outcome = self.poll_handler(is_retry, limit).await;
+        self.leader.node.turns.fetch_add(1, Ordering::Relaxed);
+        self.changes(outcome?)
+    }
+
+    pub(super) async fn poll_handler(&mut self, is_retry: bool, limit: Duration) -> Result<Outcome, Error> {
         let Loaded { kind, server, stored } =
             self.loaded.as_mut().expect("a message is staged on a loaded server");
         let newest = stored.newest;
         let handler = poll_fn(|context| with_form(newest, || server.poll_turn(context)));
         let outcome = self.activity.run(kind.options().turn_timeout.min(limit), is_retry, handler).await;
-        self.leader.node.turns.fetch_add(1, Ordering::Relaxed);
-        self.changes(outcome?.map_err(Error::rolled_back)?)
+        outcome?.map_err(Error::rolled_back)
     }
 
     /// A timer or a task of the turn could change the state later.
@@ -272,8 +277,19 @@ impl Active {
         if self.lacks_room(&changes, is_init) {
             return Ok(Err(Error::disk_full()));
         }
-        let Changes { state: mut after, mut reminders, messages, unlimited, events, releases, .. } = changes;
-        let mut record = TurnRecord { messages, unlimited, events, ..TurnRecord::default() };
+        let Changes {
+            state: mut after,
+            mut reminders,
+            messages,
+            unlimited,
+            direct,
+            shared,
+            events,
+            releases,
+            ..
+        } = changes;
+        let mut record = TurnRecord { messages, unlimited, direct, events, ..TurnRecord::default() };
+        record.items.share_turn(shared);
         if is_init {
             self.items.protect_from_init(&mut reminders, &mut record.items).await?;
         }

@@ -4,6 +4,7 @@ use shards::Broken;
 
 use super::commit::Cause;
 use super::key::Active;
+use crate::error::Error;
 use crate::format::wire::Ask;
 use crate::messages::calls;
 use crate::reminders::crashes::Verdict;
@@ -24,7 +25,8 @@ impl Active {
             self.leader.state().timers.expect_due(until_ms);
         }
         self.woken_ms = until_ms;
-        let Some(item) = self.items.next_due(until_ms).await? else {
+        let is_early = |item: &Item| self.loaded.as_mut().is_some_and(|loaded| loaded.runs_early(item));
+        let Some(item) = self.items.next_due(until_ms, is_early).await? else {
             self.watch.end();
             return Ok(false);
         };
@@ -69,16 +71,22 @@ impl Active {
         if let Some(ask) = Ask::of(item) {
             return Box::pin(self.run_ask(item, &ask)).await;
         }
+        if self.may_share_turn(item) {
+            return Box::pin(self.run_shared(item)).await;
+        }
+        match self.stage_item(item) {
+            Ok(()) => self.turn(Cause::Due(item)).await.map(drop),
+            Err(error) => self.fail(item, Failure::Turn(error)).await,
+        }
+    }
+
+    pub(super) fn stage_item(&mut self, item: &Item) -> Result<(), Error> {
         let server = &mut self.loaded.as_mut().expect("it is loaded").server;
         let message = naming::readable(&self.leader.node.system, &mut **server, &item.scheduled.message);
         server.effects().due_ms = item.name.as_ref().map(|_| item.scheduled.due_ms);
-        match message.and_then(|message| Ok(server.stage_cast(&message)?)) {
-            Ok(()) => self.turn(Cause::Due(item)).await.map(drop),
-            Err(error) => {
-                server.effects().due_ms = None;
-                self.fail(item, Failure::Turn(error)).await
-            }
-        }
+        message
+            .and_then(|message| Ok(server.stage_cast(&message)?))
+            .inspect_err(|_| server.effects().due_ms = None)
     }
 
     /// Postpones an item that gets no turn. The sender of a call decides itself whether to retry it.

@@ -48,6 +48,8 @@ pub(super) struct Active {
     stands_by: bool,
     /// Calls whose handler has kept its `ReplyTo`.
     pub(super) deferred: Vec<Waiter>,
+    /// The row of the last message of a shared turn that has failed. Up to there, each message has a turn of its own.
+    pub(super) unshared_until: Bytes,
 }
 
 pub(super) struct Found(pub(super) Option<Expiring<Tagged>>);
@@ -96,6 +98,7 @@ pub(crate) async fn run(leader: Arc<Leader>, key: Key, activity: Arc<Activity>) 
         woken_ms: 0,
         stands_by: false,
         deferred: Vec::new(),
+        unshared_until: Bytes::new(),
     };
     let mut due_ms = None;
     active.leader.await_imminent_version().await?;

@@ -7,6 +7,7 @@ mod changes;
 mod commit;
 mod delete;
 mod due;
+mod early;
 pub(crate) mod key;
 mod lives;
 mod loading;

@@ -6,6 +6,7 @@ use genserver::{JsonRequest, System, Tagged};
 
 use crate::error::Error;
 use crate::format::encoding::layout::Layout;
+use crate::format::encoding::trust::Trust;
 use crate::format::encoding::{READABLE_VERSION, is_named, named, tag_of};
 use crate::format::registers::{KEEP_VERSION, Put, with_keep_only, with_layout, without_keep, without_names};
 use crate::leader::Leader;
@@ -16,6 +17,7 @@ pub(crate) struct Namer<'a> {
     leader: &'a Leader,
     has_names: bool,
     newest: Form,
+    trust: Trust,
     /// What the names have added.
     name_bytes: usize,
     /// What the other messages have got in place of names.
@@ -27,7 +29,19 @@ pub(crate) struct Namer<'a> {
 impl<'a> Namer<'a> {
     /// Without `has_names` all messages stay in postcard.
     pub(crate) fn new(leader: &'a Leader, has_names: bool, newest: Form) -> Self {
-        Self { leader, has_names, newest, name_bytes: 0, layout_bytes: 0, outline_bytes: 0 }
+        Self {
+            leader,
+            has_names,
+            newest,
+            trust: Trust::None,
+            name_bytes: 0,
+            layout_bytes: 0,
+            outline_bytes: 0,
+        }
+    }
+
+    pub(crate) fn with_trust(self, trust: Trust) -> Self {
+        Self { trust, ..self }
     }
 
     /// It does not count towards the limit of a turn, which was set without names and layouts.
@@ -101,9 +115,14 @@ impl<'a> Namer<'a> {
         }
         let convert = || {
             let cbor = transcoder.to_cbor_as(&message.body, self.newest)?;
+            if self.trust.covers(self.newest, cbor.len()) {
+                return Some(named(&message.tag, message.version, cbor.into()));
+            }
             // An earlier release may have written a `HashMap` in another order.
-            let (again, ignored) = transcoder.to_postcard(&cbor).ok()?;
-            let is_same = again.len() == message.body.len() && ignored.fields.is_empty();
+            let is_same = transcoder
+                .to_postcard(&cbor)
+                .is_ok_and(|(again, ignored)| again.len() == message.body.len() && ignored.fields.is_empty());
+            self.trust.audit(self.newest, cbor.len(), || is_same);
             is_same.then(|| named(&message.tag, message.version, cbor.into()))
         };
         contain(|| self.leader.node.system.scope(convert)).ok()?

@@ -122,7 +122,7 @@ impl Planned<'_> {
             state.unreadable.forget(key);
         }
         state.failing.forget(&record.items.writes);
-        let (sent, forwards) = outbox::send(state, outgoing);
+        let (sent, forwards) = outbox::send_from(leader, state, (key, &record), outgoing);
         writes.extend(record.writes.into_iter().chain(record.items.apply(state, key)).chain(sent));
         writes.extend(indexes::apply(leader, state, key.kind(), indexed));
         writes.extend(streams::apply(leader, state, emitted));

@@ -13,6 +13,7 @@ use crate::collections::{Handle, Source};
 use crate::error::Error;
 use crate::format::encoding::identity::Place;
 use crate::format::encoding::layout::Layout;
+use crate::format::encoding::trust::Trust;
 use crate::format::encoding::unknown::Unknown;
 use crate::format::encoding::{self, Tree, forms};
 use crate::format::registers;
@@ -182,8 +183,22 @@ impl Stored {
         let unknown = self.unknown.as_ref().map(|old| old.carry_into(&encoded.body, place));
         let unknown = unknown.transpose().map_err(Error::rolled_back)?;
         value.body = unknown.as_ref().map_or(value.body, Unknown::encode);
-        let mut indexed = self.examine(codec, &mut value, encoded);
-        if self.has_names {
+        let trust =
+            if self.has_names && unknown.is_none() { codec.kind.options().trust } else { Trust::None };
+        let is_trusted = trust.covers(self.form, encoded.body.len());
+        let mut indexed = if is_trusted {
+            codec.kind.values(codec.server.state())
+        } else {
+            self.examine(codec, &mut value, encoded)
+        };
+        if is_trusted {
+            // An upper bound, which saves another pass over the state.
+            name_bytes = naming::size(&value);
+        } else if self.has_names {
+            trust.audit(self.form, encoded.body.len(), || {
+                value == *encoded
+                    && indexed.as_ref().ok() == codec.kind.values(codec.server.state()).as_ref().ok()
+            });
             let bytes = value.tag.len() + value.body.len() - encoding::tag_of(&value).len();
             name_bytes =
                 codec.server.compact_bytes(source)?.map_or(0, |compact| bytes.saturating_sub(compact));

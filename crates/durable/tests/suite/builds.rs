@@ -51,6 +51,8 @@ impl Site {
         program: (Build, Settings),
         backup: Arc<Mutex<Option<Arc<Vec<u8>>>>>,
     ) -> sim::Result<Self> {
+        // So every test shows that the trusted types read back.
+        world.set_limit("bytes of a value that is not read back", 1);
         let next = Arc::new(Mutex::new(program));
         let shared = Arc::clone(&next);
         let program = move |builder: Builder| {

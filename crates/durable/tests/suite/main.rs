@@ -28,6 +28,7 @@ mod reminders;
 mod rounding;
 mod rules;
 mod shelf;
+mod shortcuts;
 mod signatures;
 mod snapshots;
 mod sorting;

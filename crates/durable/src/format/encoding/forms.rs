@@ -71,7 +71,7 @@ pub(crate) fn rewrite<T: Serialize + DeserializeOwned>(
 }
 
 /// Equal values get equal bytes, so that a replay of a workflow writes what the first execution wrote.
-fn encode_as<T: Serialize>(value: &T, form: Form) -> Result<Bytes, String> {
+pub(crate) fn encode_as<T: Serialize>(value: &T, form: Form) -> Result<Bytes, String> {
     cbor::encode_sorted(value, form).map(Bytes::from).map_err(|error| error.to_string())
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod ordered;
 pub(crate) mod outlined;
 pub(crate) mod sorting;
 pub(crate) mod tool_keys;
+pub(crate) mod trust;
 pub(crate) mod unknown;
 mod value;
 

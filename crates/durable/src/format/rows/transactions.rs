@@ -34,6 +34,9 @@ pub(crate) struct TurnRecord {
     /// The places of the messages that no limit rejects. The limits of a stored record have been checked.
     #[serde(skip)]
     pub(crate) unlimited: BTreeSet<usize>,
+    /// The places of the messages that may skip the outbox.
+    #[serde(skip)]
+    pub(crate) direct: BTreeSet<usize>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -60,6 +63,9 @@ pub(crate) struct Plan {
     pub(crate) latest_set_ms: Option<u64>,
     /// The size of the message that leaves the inbox.
     pub(crate) dequeued: Option<usize>,
+    /// The sizes of further messages that have shared its turn. No prepared turn has any.
+    #[serde(skip)]
+    pub(crate) shared: Vec<usize>,
 }
 
 /// An event of a running turn.
