@@ -23,6 +23,7 @@ pub(crate) async fn run(execution: Arc<Execution>) {
         Some(end.unwrap_or_else(|| shared.replay.finish(End::Paused("its replay panicked".to_owned()))));
     shared.release_conclusion();
     execution.flush(shared);
+    shared.release_open_turn();
 }
 
 async fn drive(execution: &Arc<Execution>) -> End {
@@ -83,7 +84,10 @@ impl Driver<'_> {
                 false => match self.decide(context) {
                     Next::Again => Poll::Pending,
                     Next::End(end) => Poll::Ready(end),
-                    Next::Work if !self.execution.polls.has_work() => return Poll::Pending,
+                    Next::Work if !self.execution.polls.has_work() => {
+                        self.execution.lock().release_open_turn();
+                        return Poll::Pending;
+                    }
                     // Attempts leave the budget as it was, so only this makes the task yield.
                     Next::Work if std::mem::replace(&mut has_worked, true) => break,
                     Next::Work => self.function.work(),

@@ -21,10 +21,12 @@ use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use durable::{Committed, Conclusion};
 use genserver::cbor::Form;
 use netkernel::host::Tasks;
+use tokio::sync::oneshot;
 
 use crate::execution::definition::Definition;
 use crate::execution::handover::{Begun, Tenure};
@@ -84,6 +86,13 @@ pub(crate) struct Shared {
     pub(crate) finished: BTreeMap<String, Begun>,
     /// The queues whose permits the run or its ancestors hold.
     pub(crate) permits: Vec<String>,
+    open_turn: Option<OpenTurn>,
+}
+
+/// A turn that has shown the function a result, and also stores what it does next.
+struct OpenTurn {
+    at_rest: Option<oneshot::Sender<()>>,
+    needs_flush: bool,
 }
 
 /// Asks the run's server for a turn.
@@ -97,6 +106,20 @@ impl Shared {
     pub(crate) fn begin_turn(&mut self, committed: Committed) {
         self.replay.begin_turn();
         self.uncommitted.push_back((committed, Vec::new()));
+    }
+
+    /// [`Execution::close_turn`] must follow.
+    pub(crate) fn keep_turn_open(&mut self) -> oneshot::Receiver<()> {
+        let (sender, at_rest) = oneshot::channel();
+        self.open_turn = Some(OpenTurn { at_rest: Some(sender), needs_flush: false });
+        at_rest
+    }
+
+    /// The function waits, or has ended.
+    pub(crate) fn release_open_turn(&mut self) {
+        if let Some(turn) = self.open_turn.as_mut().filter(|_| !self.replay.is_replaying()) {
+            turn.at_rest = None;
+        }
     }
 
     /// The present turn stores the outcome of this operation's attempt.
@@ -200,12 +223,20 @@ impl Execution {
 
     /// Has the server take a turn, in which it looks at everything shared.
     pub(crate) fn flush(&self, shared: &mut Shared) {
-        if let Some(request_flush) = &self.request_flush
+        if let Some(turn) = &mut shared.open_turn {
+            turn.needs_flush = true;
+        } else if let Some(request_flush) = &self.request_flush
             && !shared.is_flushing
         {
             shared.is_flushing = true;
             request_flush();
         }
+    }
+
+    /// Waits for the function to come to rest, and returns whether it has asked for a flush meanwhile.
+    pub(crate) async fn close_turn(&self, at_rest: oneshot::Receiver<()>) -> bool {
+        let _a_slow_function_gets_another_turn = tokio::time::timeout(OPEN_TURN_MAX, at_rest).await;
+        self.lock().open_turn.take().is_some_and(|turn| turn.needs_flush)
     }
 
     /// Hands a report to the server.
@@ -242,3 +273,6 @@ impl Execution {
         .await
     }
 }
+
+/// Then the result commits alone, unless the function blocks the last free thread.
+const OPEN_TURN_MAX: Duration = Duration::from_millis(2);

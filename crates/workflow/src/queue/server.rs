@@ -49,6 +49,9 @@ pub(crate) struct QueueServer {
     alarm_ms: Option<u64>,
     /// Its standing reminders are set.
     is_watched: bool,
+    /// A rate has applied to a grant since it was loaded.
+    #[serde(skip)]
+    is_metered: bool,
 }
 
 /// A ticket's tenant, urgency, time and id.
@@ -97,7 +100,13 @@ enum Alarm {
 }
 
 pub(crate) fn kind(limits: Limits) -> durable::Kind<QueueServer> {
-    durable::Kind::<QueueServer>::default().forbid_put_back().resource(limits)
+    durable::Kind::<QueueServer>::default()
+        .forbid_put_back()
+        .runs_early::<Want>(QueueServer::may_run_early)
+        .runs_early::<Release>(QueueServer::may_run_early)
+        .shares_turns()
+        .trusted_types()
+        .resource(limits)
 }
 
 impl QueueServer {
@@ -105,7 +114,13 @@ impl QueueServer {
         self.changed.or(declared(cx))
     }
 
-    /// Each turn that changes the queue begins with this, and ends with [`dispatch`](Self::dispatch).
+    /// Grants that pile up behind a slow commit start together, which would exceed a rate. And with work left for an alarm, each
+    /// message writes too much to share a turn.
+    fn may_run_early(&self) -> bool {
+        !self.is_metered && self.alarm_ms.is_none()
+    }
+
+    /// Each handler that changes the queue begins with this, and ends with [`dispatch`](Self::dispatch).
     fn begin_turn(&mut self, cx: &mut Cx<Self>) {
         let time_of_day_ms = since_1970_ms(cx.now());
         self.clock.now_ms += time_of_day_ms.saturating_sub(self.clock.time_of_day_ms);
@@ -131,7 +146,7 @@ impl QueueServer {
         if is_first && self.obstacle(cx).is_none() && self.obstacle_of(&mut tenant).is_none() {
             self.hold(want, &mut tenant, cx).await;
         } else {
-            tenant.waiting += u64::from(self.waiting.insert(line(&want.ticket), want).await);
+            tenant.waiting += u64::from(self.waiting.insert_trusted(line(&want.ticket), want).await);
         }
         self.store(name, tenant).await;
     }
@@ -192,12 +207,15 @@ impl QueueServer {
 
     /// Grants a permit. Its tenant goes to the back.
     async fn hold(&mut self, want: Want, tenant: &mut Tenant, cx: &mut Cx<Self>) {
-        self.meter.pay(self.limits(cx).rate, self.clock.now_ms);
-        tenant.meter.pay(tenant.own.or(self.indexed_for).rate, self.clock.now_ms);
+        let rate = self.limits(cx).rate;
+        let own_rate = tenant.own.or(self.indexed_for).rate;
+        self.meter.pay(rate, self.clock.now_ms);
+        tenant.meter.pay(own_rate, self.clock.now_ms);
+        self.is_metered |= rate.is_some() || own_rate.is_some();
         tenant.running += 1;
         tenant.turn = self.next_turn();
         self.granted += 1;
-        self.holders.insert(want.ticket.id, (want.clone(), self.clock.time_of_day_ms)).await;
+        self.holders.insert_trusted(want.ticket.id, (want.clone(), self.clock.time_of_day_ms)).await;
         grant(want, cx);
     }
 
@@ -254,7 +272,7 @@ impl QueueServer {
         if tenant.running + tenant.waiting == 0 && standing == Standing::Aside && is_default(&tenant.own) {
             self.tenants.remove(&name).await;
         } else {
-            self.tenants.insert(name, tenant).await;
+            self.tenants.insert_trusted(name, tenant).await;
         }
     }
 
@@ -354,7 +372,7 @@ fn line(Ticket { id, tenant, priority, since_ms, .. }: &Ticket) -> Line {
 }
 
 fn grant(Want { ticket, run, operation }: Want, cx: &mut Cx<QueueServer>) {
-    cx.send_unlimited(&run, Grant { ticket, operation });
+    cx.send_direct(&run, Grant { ticket, operation });
 }
 
 fn declared(cx: &Cx<QueueServer>) -> Limits {
@@ -425,6 +443,6 @@ const LOST: &str = "lost";
 const AUDIT: &str = "audit";
 const AUDIT_PAUSE: Duration = Duration::from_secs(300);
 const AUDIT_PAGE_PAUSE: Duration = Duration::from_millis(100);
-/// The most grants or tenants of one turn.
+/// The most grants or tenants of one handler.
 const ROWS_AT_ONCE: usize = 64;
 const SHOWN_MAX: usize = 100;

@@ -55,7 +55,7 @@ impl Server {
             entry.mark.bytes = Some(value.len() as u64);
             *value = Payload::of(&format!("({} bytes)", value.len())).expect("it is a short text");
         }
-        self.journal.push(entry);
+        self.journal.push_trusted(&entry);
     }
 
     /// The journal, with its large results.

@@ -46,7 +46,7 @@ impl Server {
         self.extras.large = super::Large::default();
         self.extras.resumed.clear();
         for entry in &entries[kept..] {
-            self.journal.push(entry.clone());
+            self.journal.push_trusted(entry);
         }
         self.execute(entries, 0, cx);
     }
@@ -146,6 +146,7 @@ impl Server {
         };
         let Some(kept) = shared.replay.inherited_steps() else { return };
         if tenure.kept.replace(kept.len()) != Some(kept.len()) {
+            self.has_dismissed = true;
             handover::dismiss(&definition(cx), &tenure.predecessors, &kept, cx.committed());
         }
         if kept.is_empty() {
@@ -164,6 +165,7 @@ impl Server {
             executors.pop();
         }
         if !executors.is_empty() {
+            self.has_dismissed = true;
             handover::dismiss(&definition(cx), &executors, &[], cx.committed());
         }
         self.extras.large.abandon_upload();

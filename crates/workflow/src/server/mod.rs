@@ -67,6 +67,7 @@ use crate::format::summary::{Status, Summary, Warning};
 use crate::format::ticket::Ticket;
 use crate::format::timetable::Timetable;
 use crate::format::wire::{ChildEnded, KIND_PREFIX, Parent, RunAddr, retyped};
+use crate::queue::Grant;
 
 /// The reminder that fails while a run is paused, so that the store reports the run with its reason.
 pub const PAUSED_REMINDER: &str = "paused";
@@ -105,6 +106,9 @@ pub(crate) struct Server {
     /// A resume that waits until the children of a terminated run have ended.
     #[serde(skip)]
     held_resume: Option<Box<HeldResume>>,
+    /// Since it was loaded, it has told an earlier execution to end its attempts.
+    #[serde(skip)]
+    has_dismissed: bool,
 }
 
 /// What the checks of a replay keep. Below version 3 of the store it stays empty, and is not written.
@@ -210,6 +214,9 @@ pub(crate) fn kind(definition: Arc<Definition>) -> durable::Kind<Server> {
         .idle(IDLE)
         .forbid_put_back()
         .idempotency_keys_per_life()
+        // A function that is not in memory would be replayed, and that is the user's code.
+        .runs_early::<Grant>(|run| run.running.is_some())
+        .trusted_types()
         .build_id(&definition.build)
         .resource(definition)
 }

@@ -22,7 +22,19 @@ impl Server {
     pub(super) fn release_missing(&self, before: Vec<Ticket>, cx: &mut Cx<Self>) {
         let kept = BTreeSet::from_iter(self.tickets().map(|ticket| ticket.id));
         for ticket in before.into_iter().filter(|ticket| !kept.contains(&ticket.id)) {
-            release(ticket, cx);
+            self.release(ticket, cx);
+        }
+    }
+
+    fn release(&self, ticket: Ticket, cx: &mut Cx<Self>) {
+        let queue = queue::address(&definition(cx).store, &ticket.queue);
+        // An earlier leader may still run the attempt. It is told after this commit, which therefore must not grant the next permit.
+        let has_predecessors =
+            self.has_dismissed || self.extras.executors.len() > usize::from(self.running.is_some());
+        if has_predecessors {
+            cx.send_unlimited(&queue, Release(ticket));
+        } else {
+            cx.send_direct(&queue, Release(ticket));
         }
     }
 
@@ -33,7 +45,9 @@ impl Server {
             Some(name) => self.pending.get_mut(name).and_then(|pending| pending.attempts.ticket.as_mut()),
             None => self.extras.admission.as_mut(),
         };
-        let Some(stored) = stored.filter(|stored| stored.id == ticket.id) else { return release(ticket, cx) };
+        let Some(stored) = stored.filter(|stored| stored.id == ticket.id) else {
+            return self.release(ticket, cx);
+        };
         if std::mem::replace(&mut stored.is_granted, true) {
             // This is an audit. The run may have been paused below version 4 of the store.
             return self.yield_if_idle(cx);
@@ -69,11 +83,7 @@ impl Server {
 pub(super) fn want(ticket: Ticket, operation: Option<String>, cx: &mut Cx<Server>) {
     let definition = definition(cx);
     let run = definition.run(cx.key());
-    cx.send_unlimited(&queue::address(&definition.store, &ticket.queue), Want { ticket, run, operation });
-}
-
-fn release(ticket: Ticket, cx: &mut Cx<Server>) {
-    cx.send_unlimited(&queue::address(&definition(cx).store, &ticket.queue), Release(ticket));
+    cx.send_direct(&queue::address(&definition.store, &ticket.queue), Want { ticket, run, operation });
 }
 
 pub(super) fn is_declared(queue: &str, cx: &mut Cx<Server>) -> bool {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use durable::DurableCx;
 use genserver::Cx;
+use tokio::sync::oneshot;
 
 use super::{Phase, Server, TIMER, Until, definition, now_ms};
 use crate::execution::Shared;
@@ -29,6 +30,8 @@ pub(super) struct Turn<'a> {
 /// What becomes of the function after its reports are stored.
 enum Next {
     Stay,
+    /// It takes a result now. Its end, or its request for the next permit, can share the turn.
+    Follow(oneshot::Receiver<()>),
     Wait(Phase),
     End(End),
 }
@@ -74,8 +77,19 @@ impl Server {
         if !self.extras.stale_progress.is_empty() {
             return self.discard_more_progress(cx).await;
         }
-        match self.change(cx, |mut turn| turn.flush()) {
+        // After a loss the result commits alone, because what follows it may have failed the turn or ended the process.
+        let may_follow = self.losses == 0;
+        let mut next = self.change(cx, |mut turn| turn.flush(may_follow));
+        if let Next::Follow(at_rest) = next {
+            let execution = self.running.as_ref().expect("the function has reported").execution.clone();
+            if !execution.close_turn(at_rest).await {
+                return;
+            }
+            next = self.change(cx, |mut turn| turn.flush(false));
+        }
+        match next {
             Next::Stay => {}
+            Next::Follow(_) => unreachable!("a turn follows its function once"),
             Next::Wait(phase) => self.leave(phase, cx),
             // The end of the last one wakes the run, and its replay comes to the same end.
             Next::End(End::Returned(_) | End::Restarted(_)) if self.cancel_children(cx) => {
@@ -123,7 +137,7 @@ impl Server {
 }
 
 impl Turn<'_> {
-    fn flush(&mut self) -> Next {
+    fn flush(&mut self, may_follow: bool) -> Next {
         let bytes = self.store_batch();
         self.store_verdict();
         let (Some(shared), Some(running)) = (self.shared.as_deref_mut(), &self.run.running) else {
@@ -140,7 +154,10 @@ impl Turn<'_> {
             return Next::End(end);
         }
         if !replay.is_settled() {
-            return Next::Stay;
+            // Another attempt could block the function's thread.
+            let follows =
+                may_follow && (1..=FOLLOWED_BYTES_MAX).contains(&bytes) && replay.running().next().is_none();
+            return if follows { Next::Follow(shared.keep_turn_open()) } else { Next::Stay };
         }
         if shared.label != shared.stored_label {
             self.run.label = shared.label.clone().map(|label| (label, self.now_ms));
@@ -356,3 +373,5 @@ fn storable(id: &Id, cx: &mut Cx<Server>) -> Pending {
 pub(super) const BATCH_BYTES: usize = 64 << 10;
 /// With the longest names, keys, targets and errors, they take about a third of what a turn may write.
 const CANCELLED_AT_ONCE: usize = 256;
+/// The second half of a turn may be as large as any turn, so the first must be small.
+const FOLLOWED_BYTES_MAX: usize = 8 << 10;

@@ -308,3 +308,97 @@ fn a_queue_that_is_not_declared_pauses_the_run_until_a_deploy_adds_it() {
         });
     }
 }
+
+#[test]
+fn a_result_shares_its_turn_with_the_end_of_its_run_unless_the_function_was_lost() {
+    let slow = async |wf: Workflow, _, _| {
+        wf.step("slow", async |_| {
+            pass(20).await;
+            Ok(String::new())
+        })
+        .await
+    };
+    on_strict(slow, defaults, async |site, _| {
+        let turns = async || site.with(async |store| store.status().unwrap().counts.turns).await;
+        for (key, expected) in [("kept", 1), ("lost", 2)] {
+            site.begin(key, 0).await;
+            if key == "lost" {
+                site.restart().await;
+            }
+            site.world.run_for(10 * SECOND).await;
+            let before = turns().await;
+            site.world.run_for(20 * SECOND).await;
+            assert_eq!(turns().await - before, expected, "{key}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn only_a_lost_attempt_takes_a_further_permit_and_the_limit_holds_through_kills() {
+    async fn long(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        for _ in 0..12 {
+            ask(&wf, &ran, "ask", 1).await?;
+        }
+        Ok(String::new())
+    }
+    on_queue((3, Limits::new().concurrency(3)), long, defaults, async |site, ran| {
+        let keys = ["a", "b", "c", "d", "e", "f"];
+        for key in keys {
+            site.begin(key, 0).await;
+        }
+        for node in ["n1", "n2", "n3"] {
+            site.world.kill(node);
+            site.world.restart(node);
+            site.world.run_for(6 * SECOND).await;
+        }
+        let mut lost = 0;
+        for key in keys {
+            site.result(key).await?;
+            lost += site.journal(key).await.iter().map(|entry| u64::from(entry.lost_attempts())).sum::<u64>();
+        }
+        assert!(lost > 0);
+        assert_eq!(
+            (site.permits_after(1).await, site.queue().await.granted, ran.most_at_once("")),
+            ((0, 0), 72 + lost, 3)
+        );
+        Ok(())
+    });
+}
+
+#[test]
+fn a_stalled_disk_does_not_turn_a_rate_into_a_burst() {
+    let slow = async |wf: Workflow, outside: Outside, _| ask(&wf, &outside.ran, "ask", 3).await;
+    on_queue((1, Limits::new().rate(10, SECOND)), slow, defaults, async |site, ran| {
+        site.start_all('a', 70, 0).await;
+        site.world.run_for(3 * SECOND).await;
+        site.world.stall_disk("n1");
+        site.world.run_for(2 * SECOND).await;
+        let before = begun(&ran).len();
+        site.world.repair_disk("n1");
+        site.world.run_for(SECOND / 5).await;
+        let burst = begun(&ran).len() - before;
+        assert!((1..=4).contains(&burst), "{burst}");
+        Ok(())
+    });
+}
+
+#[test]
+fn an_attempt_that_an_earlier_leader_still_runs_ends_before_its_permit_is_used_again() {
+    on_queue((3, Limits::new().concurrency(8)), ending, defaults, async |site, ran| {
+        site.start_all('a', 8, 9).await;
+        site.world.run_for(SECOND).await;
+        site.start_all('b', 8, 9).await;
+        let queue = site
+            .with(async |store| store.kind::<()>("workflow-queue:model").key("queue").inspect().await)
+            .await?;
+        // A split ends the shard's leader, and leaves its attempts running.
+        site.with(async move |store| store.split(queue.shard, 1).await).await?;
+        site.world.run_for(10 * SECOND).await;
+        for nth in 0..8 {
+            site.with(async move |store| run(&store, &format!("a{nth:03}")).terminate().await).await?;
+        }
+        assert_eq!((site.permits_after(2).await, ran.most_at_once("")), ((8, 0), 8));
+        Ok(())
+    });
+}
