@@ -3,6 +3,7 @@
 //! Every process keeps its files in a temporary folder, on one disk and with real `fsync`. CPU time and memory are read from `/proc`.
 
 pub mod account;
+pub mod cart;
 pub mod counter;
 pub mod etcd;
 pub mod flows;

@@ -15,6 +15,7 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 
 use crate::account::{self, Account};
+use crate::cart::{self, Cart};
 use crate::counter::{Counter, KIND};
 use crate::{Failure, PATIENCE, flows, shelf};
 
@@ -43,7 +44,7 @@ pub enum Layer {
     },
     /// A durable store with the kinds of [`account`].
     Accounts,
-    /// A durable store with the counters, and the workflows of [`flows`].
+    /// A durable store with the counters, the accounts, the carts, and the workflows of [`flows`].
     Workflows {
         shards: u16,
     },
@@ -220,6 +221,8 @@ pub async fn serve_if_node() -> Result<(), Failure> {
         layer if layer.starts_with("workflows ") => {
             let shards = layer.trim_start_matches("workflows ").parse()?;
             let store = cluster.durable().founder(VOTERS[0]).settings(with_shards(shards)).open().await?;
+            store.spawn(account::KIND, |_: &str| Account::default())?;
+            store.spawn(cart::KIND, |_: &str| Cart::default())?;
             store.spawn(KIND, |_: &str| Counter::default())?;
             store.ready(PATIENCE).await?;
         }

@@ -52,6 +52,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
                     (name @ ("durable" | "workflows"), "--released") => {
                         command.arg("--released-program").arg(released::build(root, name)?)
                     }
+                    ("speed", "--released") => command.arg("--beside").arg(released::build_speed(root)?),
                     _ => command.arg(argument),
                 };
             }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result};
 
@@ -18,4 +19,14 @@ pub(super) fn build(root: &Path, name: &str) -> Result<PathBuf> {
             .with_context(|| format!("creating {}", program.display()))?;
     }
     Ok(program)
+}
+
+/// Builds today's benchmark `speed`, with today's profile and dependencies, against the crates of the release.
+pub(super) fn build_speed(root: &Path) -> Result<PathBuf> {
+    let package = LATEST.tree(root)?.join("bench/speed");
+    fs::create_dir_all(&package).with_context(|| format!("creating {}", package.display()))?;
+    let sources = ["src", "Cargo.toml", "Cargo.lock"].map(|name| root.join("bench/cluster").join(name));
+    cargo::run(Command::new("cp").arg("-Rp").args(sources).arg(&package))?;
+    cargo::run(cargo(&package).args(["build", "--release", "--bin", "speed", "--target-dir", "target"]))?;
+    Ok(package.join("target/release/speed"))
 }
