@@ -122,7 +122,7 @@ impl Leader {
                 self.spawn(locks::finish_all(leader(), vec![(attempt, keys)], commits, responder));
             }
             Operation::FinishAll(attempts) => {
-                self.spawn(locks::finish_all(leader(), attempts, true, responder))
+                self.spawn(locks::finish_all(leader(), attempts, true, responder));
             }
             Operation::Resolve(attempt) => self.spawn(home::resolve(leader(), attempt, responder)),
             Operation::Settle { key, commits } => {
