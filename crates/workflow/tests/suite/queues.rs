@@ -65,6 +65,12 @@ impl Site {
         self.with(async |store| store.get(MODEL).describe().await).await.unwrap()
     }
 
+    async fn leader_of_queue(&self) -> String {
+        let found =
+            self.with(async |store| store.kind::<()>("workflow-queue:model").key("queue").inspect().await);
+        found.await.unwrap().leader.to_string()
+    }
+
     /// The permits that are held and awaited, some seconds from now.
     async fn permits_after(&self, seconds: u32) -> (u64, u64) {
         self.world.run_for(seconds * SECOND).await;
@@ -389,16 +395,48 @@ fn an_attempt_that_an_earlier_leader_still_runs_ends_before_its_permit_is_used_a
         site.start_all('a', 8, 9).await;
         site.world.run_for(SECOND).await;
         site.start_all('b', 8, 9).await;
-        let queue = site
-            .with(async |store| store.kind::<()>("workflow-queue:model").key("queue").inspect().await)
-            .await?;
-        // A split ends the shard's leader, and leaves its attempts running.
-        site.with(async move |store| store.split(queue.shard, 1).await).await?;
+        let leader = site.leader_of_queue().await;
+        // A node that shuts down hands its shards over, and lets its attempts run for some seconds.
+        let shutdown = site.world.shutdown(&leader);
+        let terminate = async {
+            site.world.run_for(SECOND).await;
+            let other = if leader == "n1" { "n2" } else { "n1" };
+            for nth in 0..8 {
+                site.on(other, async move |store| run(&store, &format!("a{nth:03}")).terminate().await)
+                    .await
+                    .unwrap()
+                    .unwrap();
+            }
+        };
+        tokio::join!(shutdown, terminate);
+        site.world.run_for(SECOND).await;
+        assert_eq!((begun(&ran).len(), ran.most_at_once("")), (16, 8));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_grant_replays_no_function_before_it_is_committed() {
+    let noted = async |wf: Workflow, outside: Outside, _| {
+        outside.ran.note("top");
+        ask(&wf, &outside.ran, "ask", 1).await
+    };
+    on_queue((3, Limits::new().concurrency(8)), noted, unchecked, async |site, ran| {
         site.world.run_for(10 * SECOND).await;
-        for nth in 0..8 {
-            site.with(async move |store| run(&store, &format!("a{nth:03}")).terminate().await).await?;
+        let leader = site.leader_of_queue().await;
+        let followers = Vec::from_iter(site.world.members().into_iter().filter(|node| *node != leader));
+        site.start_all('a', 16, 0).await;
+        site.world.run_for(SECOND / 2).await;
+        for node in &followers {
+            site.world.stall_disk(node);
         }
-        assert_eq!((site.permits_after(2).await, ran.most_at_once("")), ((8, 0), 8));
+        let before = ran.count("top");
+        site.world.run_for(SECOND).await;
+        assert_eq!(ran.count("top"), before);
+        for node in &followers {
+            site.world.repair_disk(node);
+        }
+        assert_eq!(site.permits_after(5).await, (0, 0));
         Ok(())
     });
 }
