@@ -1,6 +1,7 @@
 """Logs, maps, indexes and streams: in a turn, and from outside."""
 
 import asyncio
+import contextlib
 import copy
 import random
 import threading
@@ -13,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from clusterluck import CallFailed, Client, Durable, Error, Gap, IndexIncomplete, Log, Map, Node, Turn, aio
+from clusterluck import CallFailed, CallTimeout, Client, Durable, Error, Gap, IndexIncomplete, Log, Map, Node, Turn, aio
 
 PATIENCE = 60
 
@@ -302,8 +303,15 @@ def test_an_index_follows_its_fields(rooms: Durable) -> None:
     assert list(rooms.index("price", float, start=1)) == [(1.5, "y"), (2, "x")]
     with pytest.raises(CallFailed, match="64 bits"):
         assign("x", "tea", 2**64)
+
+    def query_a_missing_index() -> None:
+        # On a busy machine the deadline may cut the last attempt short.
+        for _ in range(20):
+            with contextlib.suppress(CallTimeout):
+                next(rooms.index("colour", timeout=0.2))
+
     with pytest.raises(IndexIncomplete, match="colour"):
-        next(rooms.index("colour", timeout=0.2))
+        query_a_missing_index()
 
 
 def test_a_stream_has_the_events_of_committed_turns_and_resumes(client: Client, house: Node) -> None:
