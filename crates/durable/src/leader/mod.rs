@@ -205,7 +205,7 @@ impl Leader {
         Ok(leader)
     }
 
-    /// Carries out what has waited for one entry.
+    /// Runs what has waited for one entry.
     fn release(self: &Arc<Self>, releases: Vec<Release>) {
         let mut decided = Vec::new();
         for release in releases {

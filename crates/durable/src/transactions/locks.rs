@@ -224,7 +224,7 @@ pub(super) fn free(
     leader.unlocked.notify_waiters();
 }
 
-/// Carries out a home's decisions. It may be repeated.
+/// Applies a home's decisions. It may be repeated.
 ///
 /// The keys are free at once, because the home keeps each decision until this reply, which follows the commit.
 pub(crate) async fn finish_all(

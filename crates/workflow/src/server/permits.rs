@@ -28,7 +28,7 @@ impl Server {
 
     fn release(&self, ticket: Ticket, cx: &mut Cx<Self>) {
         let queue = queue::address(&definition(cx).store, &ticket.queue);
-        // An earlier leader may still run the attempt. It is told after this commit, which therefore must not grant the next permit.
+        // An earlier leader may still run the attempt. It is notified after this commit, which therefore must not grant the next permit.
         let has_predecessors =
             self.has_dismissed || self.extras.executors.len() > usize::from(self.running.is_some());
         if has_predecessors {
