@@ -136,6 +136,12 @@ impl Caller {
         self.0.work.begin()
     }
 
+    /// Waits until this node has begun to [finish its work](crate::Service::finish_work). On a client it never returns.
+    #[doc(hidden)]
+    pub async fn stopping(&self) {
+        self.0.work.stopping().await;
+    }
+
     /// The kinds, indexes and streams of the store, with the lag of each consumer.
     ///
     /// # Errors

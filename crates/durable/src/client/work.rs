@@ -11,6 +11,7 @@ use crate::sync::locked;
 pub(crate) struct InFlight {
     state: Mutex<State>,
     is_none_left: Notify,
+    has_begun_to_stop: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -31,9 +32,17 @@ impl InFlight {
         Work(Arc::clone(self))
     }
 
+    pub(crate) async fn stopping(&self) {
+        let has_begun_to_stop = self.has_begun_to_stop.notified();
+        if !locked(&self.state).is_stopping {
+            has_begun_to_stop.await;
+        }
+    }
+
     /// Returns how much work is left after `within`.
     pub(crate) async fn finish(&self, within: Duration) -> usize {
         locked(&self.state).is_stopping = true;
+        self.has_begun_to_stop.notify_waiters();
         let finished = async {
             loop {
                 let is_none_left = self.is_none_left.notified();

@@ -16,6 +16,7 @@ use shards::{Broken, Rule, encode};
 use super::changes::Changes;
 use super::key::{Active, Loaded, Waiter};
 use super::receipts::{Answer, LastCall, RequestId, write_receipt};
+use super::running::report_blocking;
 use super::stored::After;
 use crate::collections::{garbage, with_form};
 use crate::error::{Error, unanswered};
@@ -140,7 +141,8 @@ impl Active {
         let Loaded { kind, server, stored } =
             self.loaded.as_mut().expect("a message is staged on a loaded server");
         let newest = stored.newest;
-        let handler = poll_fn(|context| with_form(newest, || server.poll_turn(context)));
+        let handler =
+            poll_fn(|context| report_blocking(&self.key, || with_form(newest, || server.poll_turn(context))));
         let outcome = self.activity.run(kind.options().turn_timeout.min(limit), is_retry, handler).await;
         outcome?.map_err(Error::rolled_back)
     }

@@ -140,6 +140,21 @@ impl Activity {
     }
 }
 
+/// Polls a handler, and names its key if that has kept a thread from the other keys.
+pub(super) fn report_blocking<T>(key: &Key, poll: impl FnOnce() -> T) -> T {
+    let began = Instant::now();
+    let polled = poll();
+    let time = began.elapsed();
+    if time >= BLOCKING {
+        tracing::warn!(
+            key = key.as_str(),
+            ?time,
+            "a handler has blocked a thread of the store: move that work into `host::blocking`"
+        );
+    }
+    polled
+}
+
 /// Ends the running turn of a key, for an operator.
 pub(crate) fn end_turn(leader: &Leader, key: &Key, responder: Responder) {
     let mut state = leader.state();
@@ -149,3 +164,5 @@ pub(crate) fn end_turn(leader: &Leader, key: &Key, responder: Responder) {
 
 /// By then a call with the default timeout has failed behind it.
 const STUCK: Duration = Duration::from_secs(5);
+/// A busy machine rarely suspends a thread for this long.
+const BLOCKING: Duration = Duration::from_secs(1);

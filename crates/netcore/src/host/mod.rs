@@ -34,6 +34,7 @@ mod running;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod tasks;
+mod threads;
 pub mod watch;
 
 use std::any::Any;
@@ -52,6 +53,8 @@ pub use crate::host_select as select;
 pub use self::panics::{Panics, catch_panic};
 pub use self::rare::{Limit, reached};
 pub use self::tasks::{StopGuard, Tasks};
+#[doc(hidden)]
+pub use self::threads::Threads;
 #[cfg(feature = "sim")]
 use sim::Seam;
 
@@ -140,7 +143,12 @@ pub fn values<K: Ord, V>(map: impl IntoIterator<Item = (K, V)>) -> impl Iterator
 /// Panics outside a tokio runtime.
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
     let unbox = |output: Output| *output.downcast().expect("the work returns this type");
-    Blocking { task: start_blocking(Box::new(|| Box::new(work()))), unbox }
+    let counted = threads::count_one();
+    let work = move || -> Output {
+        let _counted = counted;
+        Box::new(work())
+    };
+    Blocking { task: start_blocking(Box::new(work)), unbox }
 }
 
 /// Not generic, because tokio compiles hundreds of functions for each type of task.

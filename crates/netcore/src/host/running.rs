@@ -20,12 +20,16 @@ impl Running {
         Counted(Arc::clone(self))
     }
 
+    pub(super) fn is_zero(&self) -> bool {
+        self.count.load(Ordering::SeqCst) == 0
+    }
+
     /// Waits until the count is zero.
     pub(super) async fn wait(&self) {
         loop {
             // Created before the check, so that it sees a task that ends in between.
             let none_left = self.none_left.notified();
-            if self.count.load(Ordering::SeqCst) == 0 {
+            if self.is_zero() {
                 return;
             }
             none_left.await;
