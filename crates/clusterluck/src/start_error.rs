@@ -102,4 +102,8 @@ pub enum StartError {
     /// Both a custom store for gossip and a data directory were set. Neither was touched.
     #[error("a node keeps its identity with its data: set `data_dir` or `gossip_store`, not both")]
     StoreAndDataDir,
+    /// A worker of the app has a wrong setting.
+    #[cfg(feature = "worker")]
+    #[error(transparent)]
+    Worker(worker::StartError),
 }

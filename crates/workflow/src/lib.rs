@@ -51,7 +51,7 @@
 //!
 //! # Module map
 //!
-//! - In the function: [`Workflow`], [`Operation`], [`Step`], [`Saga`], [`Retry`] and [`Failure`].
+//! - In the function: [`Workflow`], [`Operation`], [`Step`], [`BlockingStep`], [`Saga`], [`Retry`] and [`Failure`].
 //! - Outside: the [`names`], [`Kind`], [`Limits`], [`Workflows`], [`Run`] and [`Updates`].
 //! - For an operator: [`Summary`], [`Selection`], [`Resume`], [`QueueHandle`], [`Timetable`] and [`DeployCheck`].
 //!
@@ -81,7 +81,10 @@ pub use client::kind::Kind;
 pub use client::queue::QueueHandle;
 pub use client::selection::{Selection, Tally};
 pub use client::updates::Updates;
+#[doc(hidden)]
+pub use client::worker as __worker;
 pub use client::{Command, Run, Workflows};
+pub use execution::blocking::BlockingStep;
 pub use execution::retry::Retry;
 pub use execution::step::Step;
 pub use format::error::Error;
@@ -92,12 +95,15 @@ pub use format::payload::Payload;
 pub use format::pending::Pending;
 pub use format::rewind::{Resume, ResumeDetails, Resumed};
 pub use format::summary::{Status, Summary, Warning};
+pub use format::task::TASK_PREFIX;
 pub use format::timetable::{Overlap, PastRun, Timetable};
 pub use format::wire::KIND_PREFIX;
 pub use function::Workflow;
 pub use function::operation::Operation;
 pub use function::saga::{Saga, Undo};
-pub use queue::{Limits, Permit, QUEUE_PREFIX, QueueSummary, Rate, TenantSummary};
+pub use queue::{
+    Limits, Permit, QUEUE_PREFIX, QueueSummary, Rate, TaskSummary, TenantSummary, WorkerSummary,
+};
 #[doc(hidden)]
 pub use server::survey::disagreements;
 pub use server::{PAUSED_REMINDER, WARNING_INDEX};

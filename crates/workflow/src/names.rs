@@ -1,4 +1,4 @@
-//! Constants that name a workflow, a signal or a queue, once for the whole program. [`durable::names`] has those of the store.
+//! Constants that name a workflow, a signal, a queue or a task, once for the whole program. [`durable::names`] has those of the store.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -13,9 +13,11 @@ use crate::client::Workflows;
 use crate::client::kind::Kind;
 use crate::client::queue::QueueHandle;
 use crate::format::journal::NAME_BYTES_MAX;
+use crate::format::payload::Payload;
+use crate::format::task::TASK_PREFIX;
 use crate::format::wire::KIND_PREFIX;
 use crate::queue::{self, Limits, QUEUE_PREFIX, Retired};
-use crate::server;
+use crate::server::{self, ResultType};
 
 /// A kind of workflows with the input `I` and the result `O`. Its handle is [`Workflows`].
 pub struct Flow<I, O> {
@@ -137,6 +139,69 @@ impl Name for Queue {
 
     fn handle(self, store: &Caller) -> QueueHandle {
         QueueHandle::new(store, self.name)
+    }
+}
+
+/// A kind of [tasks](crate::Workflow::task) with the input `I` and the result `O`. It is the queue `task:<name>`, so its handle is
+/// [`QueueHandle`].
+pub struct Task<I, O> {
+    name: &'static str,
+    types: PhantomData<fn(I) -> O>,
+}
+
+impl<I, O> Task<I, O> {
+    /// The kind of this name, which has at most 44 bytes.
+    #[must_use]
+    pub const fn named(name: &'static str) -> Self {
+        Self { name: checked(name, 64 - QUEUE_PREFIX.len() - TASK_PREFIX.len()), types: PhantomData }
+    }
+
+    /// Its name for workers.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.name
+    }
+
+    /// Lets a node give these tasks to workers. The limits apply as those of any [`Queue`].
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError::AlreadySpawned`]
+    #[expect(deprecated, reason = "the engine decides which of its turns commit")]
+    pub fn declare(self, node: &Service, limits: Limits) -> Result<(), SpawnError>
+    where
+        O: Serialize + DeserializeOwned,
+    {
+        let kind = queue::kind(limits).resource(ResultType(Payload::check_exact::<O>));
+        node.declare(&[QUEUE_PREFIX, &self.queue()].concat(), kind)?;
+        queue::publish_limits(&node.caller(), &self.queue(), limits);
+        Ok(())
+    }
+
+    pub(crate) fn queue(self) -> String {
+        [TASK_PREFIX, self.name].concat()
+    }
+}
+
+impl<I, O> Name for Task<I, O> {
+    type Handle = QueueHandle;
+
+    fn handle(self, store: &Caller) -> QueueHandle {
+        QueueHandle::new(store, &self.queue())
+    }
+}
+
+impl<I, O> Copy for Task<I, O> {}
+
+impl<I, O> Clone for Task<I, O> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<I, O> fmt::Debug for Task<I, O> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_tuple("Task").field(&self.name).finish()
     }
 }
 

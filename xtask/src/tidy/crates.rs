@@ -60,6 +60,10 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("clusterluck-workflow", &["clusterluck-netkernel", "clusterluck-genserver", "clusterluck-durable"]),
+    (
+        "clusterluck-worker",
+        &["clusterluck-netkernel", "clusterluck-genserver", "clusterluck-durable", "clusterluck-workflow"],
+    ),
     ("clusterluck-groups", &["clusterluck-netkernel", "clusterluck-genserver"]),
     (
         "clusterluck-routing",

@@ -66,6 +66,8 @@ pub struct App {
     founder: Option<String>,
     #[cfg(feature = "workflow")]
     flows: Vec<(&'static str, Box<workflows::CheckRuns>)>,
+    #[cfg(feature = "worker")]
+    workers: Vec<worker::Worker>,
 }
 
 impl Default for App {
@@ -77,6 +79,8 @@ impl Default for App {
             founder: None,
             #[cfg(feature = "workflow")]
             flows: Vec::new(),
+            #[cfg(feature = "worker")]
+            workers: Vec::new(),
         }
     }
 }
@@ -211,9 +215,13 @@ impl App {
     /// An `async fn` is compiled in the crate that awaits it. The box keeps the store out of each program's build.
     fn start_boxed(self, builder: Builder) -> BoxFuture<'static, Result<Node, StartError>> {
         let Self { declarations, resources, settings, founder, .. } = self;
+        #[cfg(feature = "worker")]
+        let workers = self.workers;
         Box::pin(async move {
             let declarations = declarations.check()?;
             settings.check()?;
+            #[cfg(feature = "worker")]
+            workers.iter().try_for_each(worker::Worker::check).map_err(StartError::Worker)?;
             warn_of_disagreements(&settings, &builder);
             let setting = founder_setting(founder.is_some(), &builder);
             let founder = founder.or_else(|| builder.founder.clone());
@@ -227,6 +235,10 @@ impl App {
                     declaration.apply(&layer.service, &resources)?;
                 }
                 layer.service.open(layer.complete(settings, founder.as_deref())).await?;
+                #[cfg(feature = "worker")]
+                for worker in workers {
+                    worker.start(&layer.service.caller()).map_err(StartError::Worker)?.detach();
+                }
                 Ok(())
             });
             // The builder may open the store too, and the first settings count.

@@ -5,7 +5,7 @@ use genserver::Resources;
 use netkernel::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use workflow::names::{Flow, Queue, Signal};
+use workflow::names::{Flow, Queue, Signal, Task};
 use workflow::{DeployCheck, Failure, Kind, Limits, Workflow};
 
 use super::App;
@@ -62,6 +62,28 @@ impl App {
             |_| Ok(()),
             move |limits, node, _| queue.declare(node, limits),
         );
+        self
+    }
+
+    /// Declares a kind of [tasks](Workflow::task), with the limits of its queue: `.task(ENCODE, Limits::new().per_tenant(2))`.
+    pub fn task<I: 'static, O: Serialize + DeserializeOwned + 'static>(
+        mut self,
+        task: Task<I, O>,
+        limits: Limits,
+    ) -> Self {
+        self.declarations.add(
+            ("task", task.name()),
+            limits,
+            |_| Ok(()),
+            move |limits, node, _| task.declare(node, limits),
+        );
+        self
+    }
+
+    /// Runs a worker inside the node, so that a laptop or a simulation needs one process. It drains within the node's grace period.
+    #[cfg(feature = "worker")]
+    pub fn worker(mut self, worker: worker::Worker) -> Self {
+        self.workers.push(worker);
         self
     }
 

@@ -10,11 +10,12 @@ use gossip::RingName;
 use gossip::discovery::dns;
 use gossip::liveness::{Detector, Pace, RemoveAfter};
 use netkernel::input::variable::{self, Mistake};
-use netkernel::{Address, NodeId};
+use netkernel::{Address, Cookie, NodeId};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
 use crate::builder::Builder;
+use crate::client::{self, Client};
 
 /// An environment variable is missing or invalid. The error never contains a variable's value if that is a cookie.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -89,6 +90,39 @@ impl Builder {
     }
 }
 
+impl client::Builder {
+    /// Reads those [variables of a node](Builder::from_env) that a client or a worker needs: `CLUSTERLUCK_MEET` for its seeds, by default
+    /// `127.0.0.1:7022`, and `COOKIE_FILE` or `COOKIE`, `RING` and `TLS`. It ignores the others.
+    ///
+    /// # Errors
+    ///
+    /// [`EnvError`] names the first variable that is wrong.
+    pub fn from_env() -> Result<Self, EnvError> {
+        control::first_process::obey_signals();
+        Self::from_vars(std::env::vars_os())
+    }
+
+    /// Like [`from_env`](Self::from_env), from these names and values.
+    ///
+    /// # Errors
+    ///
+    /// As [`from_env`](Self::from_env).
+    pub fn from_vars(
+        variables: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>,
+    ) -> Result<Self, EnvError> {
+        let env = Env::of(variables);
+        let builder = match env.list("MEET", seed)? {
+            seeds if seeds.is_empty() => Client::builder().seed(LISTEN),
+            seeds => seeds.into_iter().fold(Client::builder(), Self::seed),
+        };
+        let builder = env.cookie(builder, Self::cookie_file, Self::cookie)?;
+        env.check_feature("TLS", "tls", cfg!(feature = "tls"))?;
+        #[cfg(feature = "tls")]
+        let builder = env.apply(builder, "TLS", parse::<String>, Self::tls)?;
+        env.apply(builder, "RING", parse::<RingName>, |builder, ring| builder.ring(ring.as_str()))
+    }
+}
+
 /// The variables by name, without their prefix. `None` is a value that is not UTF-8.
 struct Env(BTreeMap<String, Option<Zeroizing<String>>>);
 
@@ -116,20 +150,28 @@ impl Env {
     fn network(&self, builder: Builder) -> Result<Builder, EnvError> {
         let listen = self.read("LISTEN", address)?.unwrap_or_else(|| LISTEN.to_owned());
         let builder = self.apply(builder.listen(listen), "ADVERTISE", address, Builder::advertise)?;
+        self.cookie(builder, Builder::cookie_file, Builder::cookie)
+    }
+
+    fn cookie<B>(
+        &self,
+        builder: B,
+        set_file: fn(B, String) -> B,
+        set: fn(B, Cookie) -> B,
+    ) -> Result<B, EnvError> {
         if let Some(path) = self.read("COOKIE_FILE", parse::<String>)? {
-            return Ok(builder.cookie_file(path));
+            return Ok(set_file(builder, path));
         }
         // A secret that a template has left empty must not fall back to another cookie.
         match self.text("COOKIE")? {
-            Some(text) => Ok(builder.cookie(text.parse().map_err(|reason| error("COOKIE", reason))?)),
+            Some(text) => Ok(set(builder, text.parse().map_err(|reason| error("COOKIE", reason))?)),
             None => Ok(builder),
         }
     }
 
     fn membership(&self, mut builder: Builder) -> Result<Builder, EnvError> {
-        let seed = |text: &str| dns::parse(text).map_err(|error| error.to_string());
         for seed in self.list("MEET", seed)? {
-            builder = builder.meet(seed.to_string());
+            builder = builder.meet(seed);
         }
         for (key, value) in self.list("TAGS", tag)? {
             builder = builder.tag(key, value);
@@ -163,9 +205,7 @@ impl Env {
             ("LOCKS", "locks", cfg!(feature = "locks")),
             ("TABLES", "table", cfg!(feature = "table")),
         ] {
-            if !is_built && self.read(name, parse::<String>)?.is_some() {
-                return Err(error(name, format!("this program is built without the feature `{feature}`")));
-            }
+            self.check_feature(name, feature, is_built)?;
         }
         #[cfg(feature = "tls")]
         let builder = self.apply(builder, "TLS", parse::<String>, Builder::tls)?;
@@ -196,14 +236,21 @@ impl Env {
         Ok(builder)
     }
 
+    fn check_feature(&self, name: &str, feature: &str, is_built: bool) -> Result<(), EnvError> {
+        if !is_built && self.read(name, parse::<String>)?.is_some() {
+            return Err(error(name, format!("this program is built without the feature `{feature}`")));
+        }
+        Ok(())
+    }
+
     /// Sets a variable's value on the builder, if it has one.
-    fn apply<T>(
+    fn apply<B, T>(
         &self,
-        builder: Builder,
+        builder: B,
         name: &str,
         parse: impl Fn(&str) -> Result<T, String>,
-        set: impl FnOnce(Builder, T) -> Builder,
-    ) -> Result<Builder, EnvError> {
+        set: impl FnOnce(B, T) -> B,
+    ) -> Result<B, EnvError> {
         Ok(match self.read(name, parse)? {
             Some(value) => set(builder, value),
             None => builder,
@@ -255,6 +302,10 @@ fn address(text: &str) -> Result<String, String> {
     parse::<Address>(text).map(|address| address.to_string())
 }
 
+fn seed(text: &str) -> Result<String, String> {
+    dns::parse(text).map(|seed| seed.to_string()).map_err(|error| error.to_string())
+}
+
 fn weight(text: &str) -> Result<u32, String> {
     let weight = text.parse().ok().filter(|weight| *weight <= hashring::WEIGHT_MAX);
     weight.ok_or_else(|| format!("a weight is a whole number from 0 to {}", hashring::WEIGHT_MAX))
@@ -287,8 +338,6 @@ const LISTEN: &str = "127.0.0.1:7022";
 #[cfg(test)]
 #[cfg(feature = "durable")]
 mod tests {
-    use netkernel::Cookie;
-
     use super::*;
 
     #[tokio::test]

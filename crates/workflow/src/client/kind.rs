@@ -10,7 +10,7 @@ use std::time::Duration;
 use durable::{Caller, Schedule, SpawnError};
 use genserver::Resources;
 use genserver::cbor::Form;
-use netkernel::host;
+use netkernel::host::{self, Tasks};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -18,6 +18,7 @@ use crate::execution::busy_keys::BusyKeys;
 use crate::execution::definition::{Admission, Check, Definition, Function, InputType, OfInput};
 use crate::execution::handover::Records;
 use crate::execution::retry::Retry;
+use crate::execution::runtime::{can_isolate, isolated};
 use crate::execution::slots::Slots;
 use crate::execution::wave::Wave;
 use crate::format::error::Error;
@@ -53,6 +54,8 @@ pub struct Kind<I, O> {
     retry: Retry,
     step_timeout: Duration,
     concurrent_steps: usize,
+    blocking_steps: usize,
+    is_isolated: Option<bool>,
     retention: Duration,
     journal_limit: usize,
     checks_replay: Option<bool>,
@@ -89,6 +92,8 @@ where
             retry: Retry::default(),
             step_timeout: Duration::from_secs(60),
             concurrent_steps: 10_000,
+            blocking_steps: 64,
+            is_isolated: None,
             retention: Duration::from_secs(30 * 86_400),
             journal_limit: 50_000,
             checks_replay: None,
@@ -148,6 +153,22 @@ where
     /// The next 1,000 wait in order, before their timeout begins. Further runs leave memory, and try again after a growing delay.
     pub fn concurrent_steps(mut self, limit: usize) -> Self {
         self.concurrent_steps = limit;
+        self
+    }
+
+    /// How many [blocking steps](Workflow::blocking_step) of this kind run at the same time on each node. Default 64. Further ones wait
+    /// as for [`concurrent_steps`](Self::concurrent_steps).
+    pub fn blocking_steps(mut self, limit: usize) -> Self {
+        self.blocking_steps = limit;
+        self
+    }
+
+    /// Whether the function and its steps run on a tokio runtime of their own, so that a step which blocks cannot stall the node.
+    ///
+    /// That is the default for a declared kind. Without it, runs of very short steps are a little faster. A current-thread runtime, as
+    /// in a simulation or with paused time, always runs them itself.
+    pub fn isolate(mut self, is_isolated: bool) -> Self {
+        self.is_isolated = Some(is_isolated);
         self
     }
 
@@ -232,6 +253,7 @@ where
             let input = input.map_err(invalid)?;
             schedules.insert(key, (schedule, input, overlap));
         }
+        let is_isolated = self.is_isolated.unwrap_or(self.is_strict) && can_isolate();
         Ok(Definition {
             name: name.to_owned(),
             function: self.function,
@@ -247,6 +269,8 @@ where
             retry: self.retry,
             step_timeout: self.step_timeout,
             steps: Slots::new(self.concurrent_steps),
+            blocking_steps: Slots::new(self.blocking_steps),
+            isolated: is_isolated.then(|| isolated(|| Tasks::new("the workflow layer", system.panics()))),
             retention: self.retention,
             journal_limit: self.journal_limit,
             checks_replay: self.checks_replay.unwrap_or_else(host::has_simulated_clock),

@@ -13,18 +13,21 @@ use netkernel::BoxFuture;
 use tokio::sync::{Mutex, oneshot};
 
 use crate::execution::Execution;
+use crate::execution::activity::{Activity, StopOnDrop, timed_out};
 use crate::execution::busy_keys::Mail;
 use crate::execution::handover::{self, PriorAttempt};
 use crate::execution::perform::{Options, perform};
-use crate::execution::polling::{locked, poll_and_restore_budget};
+use crate::execution::polling::poll_and_restore_budget;
 use crate::execution::report::Report;
-use crate::execution::retry::{Retry, Verdict};
+use crate::execution::retry::{Retry, Verdict, exhausted};
+use crate::execution::slots::{Slot, Slots};
 use crate::execution::step::Step;
+use crate::execution::trials::Seat;
 use crate::format::failure::{Again, Failure};
 use crate::format::journal::{Id, Sort};
-use crate::format::payload::Recorded;
-use crate::format::pending::{Pending, State, lost_call_reason};
-use crate::replay::{Begin, End};
+use crate::format::payload::{Payload, Recorded};
+use crate::format::pending::{Pending, State, Thread, lost_call_reason};
+use crate::replay::{Begin, End, Venue};
 
 /// Makes one attempt. It is not generic, so that each step adds little code to a program.
 pub(crate) type Work<'a> = Box<dyn FnMut(Step) -> BoxFuture<'a, Recorded> + Send + 'a>;
@@ -35,6 +38,7 @@ struct Attempts<'e, 'w> {
     options: Options,
     retry: Retry,
     timeout: Duration,
+    is_blocking: bool,
     /// The future of an attempt calls it, and only one exists at a time.
     work: Mutex<Work<'w>>,
     /// For a single call.
@@ -51,15 +55,13 @@ pub(crate) async fn attempt(
     (options, timeout): (Options, Duration),
     (work, mail): (Work<'_>, Option<Arc<dyn Mail>>),
 ) -> Recorded {
-    let retry = options.retry.unwrap_or_else(|| match locked(&execution.scope).is_undoing() {
-        // A recorded failure could never be retried.
-        true => execution.definition.retry.pausing(),
-        false => execution.definition.retry,
-    });
+    let retry = execution.retry_policy(options.retry);
+    let is_blocking = begin.venue == Venue::Thread;
     let queue = &options.place.queue;
     let needs_permit = !queue.is_empty() && !execution.lock().permits.contains(queue);
     let begin = Begin { is_cancellable: !options.is_uncancellable, needs_permit, ..begin };
-    let attempts = &Attempts { execution, options, retry, timeout, work: Mutex::new(work), mail };
+    let attempts =
+        &Attempts { execution, options, retry, timeout, is_blocking, work: Mutex::new(work), mail };
     let act = |id: &Id, pending: Pending| {
         let id = id.clone();
         async move {
@@ -84,20 +86,46 @@ impl Attempts<'_, '_> {
             match Box::pin(handover::inherit(execution, id, pending)).await {
                 PriorAttempt::Ended(outcome) => return Ok(outcome),
                 // Without a permit it has not begun.
-                PriorAttempt::Lost => return Err(self.wanted_permit(pending).unwrap_or(Report::Lost)),
+                PriorAttempt::Lost { has_died } => {
+                    return Err(self.wanted_permit(pending).unwrap_or(Report::Lost { has_died }));
+                }
                 PriorAttempt::NotBegun => {}
             }
         }
+        if pending.attempts.runner.is_some() {
+            // Its node has dropped the attempt, but the thread may go on.
+            return Err(Report::Lost { has_died: false });
+        }
+        execution.obey_hold(id, pending).await;
         if let Some(want) = self.wanted_permit(pending) {
             return Err(want);
         }
         if number == 1 {
             warn_of_order(execution, id);
         }
-        let slot = execution.definition.steps.acquire(&execution.tasks, self.timeout).await;
-        let _slot = slot.ok_or(Report::Crowded)?;
-        let begun = handover::begin(execution, id, pending).ok_or(Report::SleepFor(AFTER_STOP))?;
-        let _watched = self.watch_permit(id, pending);
+        self.of_permitted_step(id, pending, number).await
+    }
+
+    async fn of_permitted_step(&self, id: &Id, pending: &Pending, number: u32) -> Attempted {
+        let execution = self.execution;
+        let definition = &execution.definition;
+        let activity = &StopOnDrop(Arc::default()).0;
+        let seat = match pending.attempts.deaths.suspicion() {
+            Some(suspicion) => Some(Seat::take(definition.store.system(), suspicion).await),
+            None => None,
+        };
+        let _thread = if self.is_blocking {
+            Some(self.slot(&definition.blocking_steps, activity).await?)
+        } else {
+            None
+        };
+        let _slot = self.slot(&definition.steps, activity).await?;
+        self.record_beginning(id, seat.as_ref(), activity).await;
+        let begun = handover::begin(execution, id, pending, activity).ok_or(Report::SleepFor(AFTER_STOP))?;
+        if let Some(seat) = seat {
+            begun.keep(seat);
+        }
+        let _watched = self.watch_time(id, pending, activity);
         let step = Step::new(execution, id, number, Some(begun.record()));
         let running = async {
             if pending.has_progress && !pending.attempts.is_discarded {
@@ -105,7 +133,12 @@ impl Attempts<'_, '_> {
             }
             self.run(step).await
         };
-        let outcome = match select(pin!(running), pin!(begun.dismissed())).await {
+        let outcome = match select(
+            pin!(running),
+            pin!(begun.dismissed(|| execution.report(id, Report::Excused))),
+        )
+        .await
+        {
             Either::Left((outcome, _)) => Some(outcome),
             Either::Right(_) => None,
         };
@@ -113,6 +146,28 @@ impl Attempts<'_, '_> {
         match outcome.filter(|outcome| begun.finish(execution, id, outcome)) {
             Some(outcome) => Ok(outcome),
             None => forever().await,
+        }
+    }
+
+    async fn slot(&self, slots: &Slots, activity: &Arc<Activity>) -> Result<Slot, Report> {
+        slots.acquire(self.execution.definition.tasks(), self.timeout, activity).await.ok_or(Report::Crowded)
+    }
+
+    /// A later leader must know of a trial and of a thread. Other attempts save that commit.
+    async fn record_beginning(&self, id: &Id, seat: Option<&Seat>, activity: &Arc<Activity>) {
+        let definition = &self.execution.definition;
+        let trial = seat.map(|seat| seat.trial(definition.process));
+        let has_thread = self.is_blocking && self.execution.lock().replay.features().threads;
+        if trial.is_none() && !has_thread {
+            return;
+        }
+        let node = definition.store.system().node().clone();
+        let thread = has_thread.then(|| Thread { node, id: definition.records.add_thread(activity) });
+        let (sender, turn) = oneshot::channel();
+        self.execution.report(id, Report::Begins(trial, thread, sender));
+        let Ok(committed) = turn.await else { return forever().await };
+        if !committed.await {
+            forever::<()>().await;
         }
     }
 
@@ -144,8 +199,9 @@ impl Attempts<'_, '_> {
         {
             return Err(Report::Call(call));
         }
-        let _watched = self.watch_permit(id, pending);
-        Ok(self.run(Step::new(execution, id, pending.failures.saturating_add(1), None)).await)
+        let step = Step::new(execution, id, pending.failures.saturating_add(1), None);
+        let _watched = self.watch_time(id, pending, step.activity());
+        Ok(self.run(step).await)
     }
 
     fn wanted_permit(&self, pending: &Pending) -> Option<Report> {
@@ -156,52 +212,85 @@ impl Attempts<'_, '_> {
         (!has_permit).then(|| Report::Want(place.clone()))
     }
 
-    /// The function may keep an attempt without polling it, and wait for another permit meanwhile. So a task returns this one
-    /// after the attempt's time, unless the result is dropped before.
-    fn watch_permit(&self, id: &Id, pending: &Pending) -> Option<oneshot::Sender<()>> {
-        let ticket = pending.attempts.ticket.as_ref()?.id;
-        let (execution, id, limit) =
-            (Arc::clone(self.execution), id.clone(), self.timeout.saturating_add(OVERDUE));
-        let (watched, ended) = oneshot::channel();
-        self.execution.tasks.spawn(async move {
-            if tokio::time::timeout(limit, ended).await.is_err() {
+    /// The function may keep an attempt without polling it, and wait for another permit meanwhile. So after the attempt's time a task
+    /// stops its thread and returns this permit, unless the result is dropped before.
+    fn watch_time(
+        &self,
+        id: &Id,
+        pending: &Pending,
+        activity: &Arc<Activity>,
+    ) -> Option<oneshot::Sender<()>> {
+        let ticket = pending.attempts.ticket.as_ref().map(|ticket| ticket.id);
+        if ticket.is_none() && !self.is_blocking {
+            return None;
+        }
+        let execution = Arc::clone(self.execution);
+        let activity = Arc::clone(activity);
+        let id = id.clone();
+        let limit = self.timeout;
+        let overdue = async move {
+            tokio::time::sleep(limit).await;
+            activity.stop(timed_out(limit));
+            tokio::time::sleep(OVERDUE).await;
+            activity.rest().await;
+            if let Some(ticket) = ticket {
                 execution.report(&id, Report::Overdue(ticket));
             }
+        };
+        let (watched, ended) = oneshot::channel();
+        self.execution.tasks.spawn(async move {
+            select(ended, pin!(overdue)).await;
         });
         Some(watched)
     }
 
     async fn run(&self, step: Step) -> Recorded {
-        let (execution, limit, work) = (self.execution, self.timeout, &mut *self.work.lock().await);
-        let (name, series) =
-            (step.id().name.clone(), if step.id().sort == Sort::Step { "step" } else { "transaction" });
-        let timer = execution.definition.statistics.series(series).start();
+        let definition = &self.execution.definition;
+        let work = &mut *self.work.lock().await;
+        let name = step.id().name.clone();
+        let activity = Arc::clone(step.activity());
+        let series = if step.id().sort == Sort::Step { "step" } else { "transaction" };
+        let timer = definition.statistics.series(series).start();
         let attempt = async {
-            let (mut future, mut timeout) = (work(step), None);
-            let polled = poll_fn(|context| {
-                execution.is_in_step.store(true, Ordering::Relaxed);
-                // Without a budget the timeout would never fire.
-                let polled = poll_and_restore_budget(future.as_mut(), context);
-                execution.is_in_step.store(false, Ordering::Relaxed);
-                if polled.is_pending() {
-                    ready!(
-                        timeout
-                            .get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)))
-                            .as_mut()
-                            .poll(context)
-                    );
-                    return Poll::Ready(Err((
-                        "timeout",
-                        Failure::new(format_args!("it timed out after {limit:?}")),
-                    )));
-                }
-                polled.map_err(|failure| ("failed", failure))
-            });
-            polled.await.inspect_err(|(error, failure)| trace::fail_current(error, failure.message()))
+            let outcome = self.within_time(activity.poll(|| work(step)), &activity).await;
+            definition.report_blocking(&self.execution.key, &name, &activity);
+            activity.rest().await;
+            outcome.inspect_err(|(error, failure)| trace::fail_current(error, failure.message()))
         };
         let result = trace::span(trace::capture(), "workflow step", &name, attempt).await;
         timer.end(result.as_ref().err().map(|(error, _)| *error));
         result.map_err(|(_, failure)| failure)
+    }
+
+    /// Polls the user's code. A failure comes with its name in metrics. A blocking step is not dropped, so its late success counts.
+    async fn within_time(
+        &self,
+        mut code: BoxFuture<'_, Recorded>,
+        activity: &Activity,
+    ) -> Result<Payload, (&'static str, Failure)> {
+        let mut timeout = None;
+        poll_fn(|context| {
+            self.execution.is_in_step.store(true, Ordering::Relaxed);
+            // Without a budget the timeout would never fire.
+            let polled = activity.poll(|| poll_and_restore_budget(code.as_mut(), context));
+            self.execution.is_in_step.store(false, Ordering::Relaxed);
+            if polled.is_pending() && !self.is_blocking {
+                ready!(
+                    timeout
+                        .get_or_insert_with(|| Box::pin(tokio::time::sleep(self.timeout)))
+                        .as_mut()
+                        .poll(context)
+                );
+                return Poll::Ready(Err(("timeout", timed_out(self.timeout))));
+            }
+            let outcome = ready!(polled);
+            activity.mark_returned();
+            let is_timeout = |failure: &Failure| *failure == timed_out(self.timeout);
+            Poll::Ready(
+                outcome.map_err(|failure| (if is_timeout(&failure) { "timeout" } else { "failed" }, failure)),
+            )
+        })
+        .await
     }
 
     async fn judge(&self, id: &Id, pending: &Pending, failure: Failure) -> Report {
@@ -215,8 +304,7 @@ impl Attempts<'_, '_> {
                     id,
                     Report::Failed { error: failure.to_string(), delay: Duration::ZERO, is_named },
                 );
-                let reason = format!("`{}` has failed {failures} times: {failure}", id.name);
-                self.execution.stop(End::Paused(reason)).await
+                self.execution.stop(End::Paused(exhausted(&id.name, failures, &failure))).await
             }
         }
     }

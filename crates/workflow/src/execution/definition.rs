@@ -9,11 +9,13 @@ use durable::{Caller, DurableAddr, Schedule};
 use genserver::cbor::Form;
 use genserver::{Resources, System};
 use netkernel::BoxFuture;
+use netkernel::host::Tasks;
 use netkernel::statistics::Subject;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::execution::Execution;
+use crate::execution::activity::Activity;
 use crate::execution::busy_keys::BusyKeys;
 use crate::execution::handover::Records;
 use crate::execution::polling::locked;
@@ -75,6 +77,9 @@ pub(crate) struct Definition {
     pub(crate) retry: Retry,
     pub(crate) step_timeout: Duration,
     pub(crate) steps: Slots,
+    pub(crate) blocking_steps: Slots,
+    /// If its functions have a runtime of their own. They end with the node.
+    pub(crate) isolated: Option<Tasks>,
     pub(crate) retention: Duration,
     pub(crate) journal_limit: usize,
     pub(crate) checks_replay: bool,
@@ -167,6 +172,23 @@ impl Definition {
         let canonical = (self.input.canonical)(input, self.store.system());
         let input = canonical.as_ref().unwrap_or(input);
         (input.digest(), input.long_integers())
+    }
+
+    /// They end with the node, and run beside its functions.
+    pub(crate) fn tasks(&self) -> &Tasks {
+        self.isolated.as_ref().unwrap_or(self.records.tasks())
+    }
+
+    /// Names a step that blocks its thread, once for each attempt.
+    pub(crate) fn report_blocking(&self, key: &str, step: &str, activity: &Activity) {
+        if activity.is_newly_blocking() {
+            tracing::warn!(
+                kind = self.name,
+                key,
+                step,
+                "a step blocks its thread, which delays other runs: use `blocking_step` or a task"
+            );
+        }
     }
 
     /// Counts a warning of a replay. One cause often has thousands of runs, so each text is logged once.

@@ -1,6 +1,8 @@
 //! One execution of a workflow function, from its top until it returns, leaves memory or is lost.
 
+pub(crate) mod activity;
 pub(crate) mod attempt;
+pub(crate) mod blocking;
 pub(crate) mod busy_keys;
 pub(crate) mod check;
 pub(crate) mod definition;
@@ -10,9 +12,11 @@ pub(crate) mod perform;
 pub(crate) mod polling;
 pub(crate) mod report;
 pub(crate) mod retry;
+pub(crate) mod runtime;
 pub(crate) mod scope;
 pub(crate) mod slots;
 pub(crate) mod step;
+pub(crate) mod trials;
 pub(crate) mod wave;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -32,10 +36,12 @@ use crate::execution::definition::Definition;
 use crate::execution::handover::{Begun, Tenure};
 use crate::execution::polling::{Function, Polls, locked};
 use crate::execution::report::Report;
+use crate::execution::retry::Retry;
 use crate::execution::scope::Scope;
 use crate::format::error::Error;
 use crate::format::journal::{Id, Nonce, Sort};
 use crate::format::payload::Payload;
+use crate::format::pending::Pending;
 use crate::replay::{End, Replay};
 
 pub(crate) struct Execution {
@@ -189,8 +195,12 @@ impl Execution {
         replay: Replay,
         request_flush: Option<RequestFlush>,
     ) -> Arc<Self> {
+        let tasks = match &definition.isolated {
+            Some(isolated) => isolated.child(),
+            None => definition.store.system().tasks("the workflow layer"),
+        };
         Arc::new(Self {
-            tasks: definition.store.system().tasks("the workflow layer"),
+            tasks,
             definition,
             key,
             nonce,
@@ -244,6 +254,22 @@ impl Execution {
         let shared = &mut *self.lock();
         shared.report(id, report);
         self.flush(shared);
+    }
+
+    /// The policy of an operation that the function polls now.
+    pub(crate) fn retry_policy(&self, own: Option<Retry>) -> Retry {
+        own.unwrap_or_else(|| match locked(&self.scope).is_undoing() {
+            // A recorded failure could never be retried.
+            true => self.definition.retry.pausing(),
+            false => self.definition.retry,
+        })
+    }
+
+    /// Pauses the run if the operation has ended too many processes.
+    pub(crate) async fn obey_hold(&self, id: &Id, pending: &Pending) {
+        if let Some(reason) = pending.attempts.deaths.hold(&id.name, &self.definition.build) {
+            self.stop::<()>(End::Paused(reason)).await;
+        }
     }
 
     /// Ends the execution. The function is dropped at this `await`.

@@ -246,13 +246,16 @@ pub(crate) fn poll_and_restore_budget<F: Future + ?Sized>(
     future.poll(context)
 }
 
-pub(crate) fn text_of(panic: &(dyn Any + Send)) -> &str {
+/// The message of a panic.
+#[must_use]
+pub fn text_of(panic: &(dyn Any + Send)) -> &str {
     let text =
         panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
     text.unwrap_or("with a value that is no text")
 }
 
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+/// Locks a mutex, also after a panic.
+pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

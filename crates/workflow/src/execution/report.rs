@@ -5,7 +5,10 @@ use std::time::Duration;
 use durable::{Committed, PreparedCall, Value};
 use tokio::sync::oneshot;
 
+use crate::format::deaths::Trial;
 use crate::format::payload::{BYTES_MAX, Recorded};
+use crate::format::pending::Thread;
+use crate::format::task::TaskCall;
 use crate::format::ticket::Place;
 use crate::format::wire::{RunAddr, Signal, Start};
 use crate::replay::Withdrawal;
@@ -21,8 +24,17 @@ pub(crate) enum Report {
         /// The failure has named the delay.
         is_named: bool,
     },
-    /// The node that may have begun its attempt is gone.
-    Lost,
+    /// An earlier leader may have begun its attempt, and has no outcome.
+    Lost {
+        /// That process is gone.
+        has_died: bool,
+    },
+    /// A trial or a blocking attempt begins when this is committed.
+    Begins(Option<Trial>, Option<Thread>, oneshot::Sender<Committed>),
+    /// If the process of its attempt ends from now on, that is not its fault.
+    Excused,
+    /// It needs a worker.
+    Task(Place, Box<TaskCall>),
     /// Its attempt still runs on another node.
     Continued,
     /// It needs a permit.
@@ -49,7 +61,10 @@ pub(crate) enum Report {
 impl Report {
     /// Whether the attempt goes on after it.
     pub(crate) fn is_interim(&self) -> bool {
-        matches!(self, Self::Progress(..) | Self::Continued | Self::Overdue(_))
+        matches!(
+            self,
+            Self::Progress(..) | Self::Continued | Self::Overdue(_) | Self::Begins(..) | Self::Excused
+        )
     }
 
     /// About what it adds to a turn.
@@ -64,6 +79,7 @@ impl Report {
                 Self::Done(Err(failure)) => failure.message().len(),
                 Self::Progress(Some((_, bytes)), _) => *bytes,
                 Self::Call(call) => call.bytes(),
+                Self::Task(_, call) => call.input.len(),
                 _ => 0,
             }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use netkernel::host;
 
 use crate::format::failure::{Again, Failure};
+use crate::format::task::StoredRetry;
 
 /// The retry policy of an [operation](crate::Operation::retry), or of [all of a kind](crate::Kind::retry).
 ///
@@ -57,6 +58,15 @@ impl Retry {
         Self { attempts: attempts.max(1), pauses: true, ..self }
     }
 
+    pub(crate) fn stored(self) -> StoredRetry {
+        let Self { first, longest, attempts, pauses } = self;
+        StoredRetry { first, longest, attempts, pauses }
+    }
+
+    pub(crate) fn of(StoredRetry { first, longest, attempts, pauses }: StoredRetry) -> Self {
+        Self { first, longest, attempts, pauses }
+    }
+
     /// It pauses the run in place of failing.
     pub(crate) fn pausing(self) -> Self {
         self.pause_after(self.attempts)
@@ -85,6 +95,11 @@ impl Retry {
         // Runs that failed together must not retry together.
         delay - delay / 5_000 * u32::try_from(host::random() % 1_000).expect("it is small")
     }
+}
+
+/// The reason of the pause for [`Verdict::Pause`].
+pub(crate) fn exhausted(name: &str, failures: u32, failure: &Failure) -> String {
+    format!("`{name}` has failed {failures} times: {failure}")
 }
 
 #[cfg(test)]

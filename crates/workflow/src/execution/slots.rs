@@ -9,6 +9,8 @@ use netkernel::host::Tasks;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::execution::activity::Activity;
+
 pub(crate) struct Slots {
     running: Arc<Semaphore>,
     /// Those that run, and those that wait.
@@ -27,14 +29,20 @@ impl Slots {
         }
     }
 
-    /// Waits for a slot, which is held for at most `limit`. `None` if too many steps wait.
+    /// Waits for a slot, which is held for at most `limit`, or until the threads of its attempt have ended. `None` if too many steps wait.
     ///
     /// A task holds it, because a function may keep a step without polling it, and wait for another step meanwhile.
-    pub(crate) async fn acquire(&self, tasks: &Tasks, limit: Duration) -> Option<Slot> {
+    pub(crate) async fn acquire(
+        &self,
+        tasks: &Tasks,
+        limit: Duration,
+        activity: &Arc<Activity>,
+    ) -> Option<Slot> {
         loop {
             let (place, running) =
                 (Arc::clone(&self.admitted).try_acquire_owned().ok()?, Arc::clone(&self.running));
             let (mut grant, granted) = oneshot::channel();
+            let activity = Arc::clone(activity);
             tasks.spawn(async move {
                 let _permits = match select(pin!(running.acquire()), pin!(grant.closed())).await {
                     Either::Left((permit, _)) => (permit, place),
@@ -43,6 +51,7 @@ impl Slots {
                 let (mut holder, slot) = oneshot::channel();
                 drop(grant.send(slot));
                 drop(tokio::time::timeout(limit.max(HOLD_MIN), holder.closed()).await);
+                activity.rest().await;
             });
             let mut slot: Slot = granted.await.ok()?;
             if slot.try_recv() == Err(TryRecvError::Empty) {

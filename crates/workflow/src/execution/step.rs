@@ -9,10 +9,12 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 
 use crate::execution::Execution;
+use crate::execution::activity::Activity;
 use crate::execution::handover::{Piece, Record};
 use crate::execution::report::Report;
 use crate::format::failure::Failure;
-use crate::format::journal::Id;
+use crate::format::journal::{Id, idempotency_key};
+use crate::format::payload::Payload;
 
 /// One attempt of a [step](crate::Workflow::step).
 pub struct Step {
@@ -22,6 +24,7 @@ pub struct Step {
     /// `None` for a transaction, and for an attempt that runs on another node.
     record: Option<Arc<Record>>,
     idempotency_key: OnceLock<String>,
+    activity: Arc<Activity>,
 }
 
 impl Step {
@@ -35,6 +38,7 @@ impl Step {
             execution: Arc::clone(execution),
             id: id.clone(),
             attempt,
+            activity: record.as_ref().map(|record| record.activity()).unwrap_or_default(),
             record,
             idempotency_key: OnceLock::new(),
         }
@@ -46,10 +50,7 @@ impl Step {
     /// They stay when the run is restored from a backup. They change when a [resume](crate::Run::resume) repeats the step on purpose.
     #[must_use]
     pub fn idempotency_key(&self) -> &str {
-        self.idempotency_key.get_or_init(|| {
-            let [high, low] = self.id.nonce(self.execution.nonce);
-            format!("{high:016x}{low:016x}")
-        })
+        self.idempotency_key.get_or_init(|| idempotency_key(self.id.nonce(self.execution.nonce)))
     }
 
     /// Its number, from 1. An attempt that was lost in a crash does not count.
@@ -64,8 +65,11 @@ impl Step {
     ///
     /// A permanent failure if the value is over 256 KiB, or cannot be encoded.
     pub async fn emit<T: Serialize + Sync + ?Sized>(&self, value: &T) -> Result<(), Failure> {
-        let value = self.execution.definition.encode(value, self.execution.form);
-        self.append(Some(value.map_err(Failure::permanent)?)).await
+        self.append(Some(self.encode(value)?)).await
+    }
+
+    pub(crate) fn encode<T: Serialize + ?Sized>(&self, value: &T) -> Result<Payload, Failure> {
+        self.execution.definition.encode(value, self.execution.form).map_err(Failure::permanent)
     }
 
     /// Returns when this run's server or its successor has committed the piece.
@@ -98,6 +102,10 @@ impl Step {
             None => stored.await,
         }
         Ok(())
+    }
+
+    pub(crate) fn activity(&self) -> &Arc<Activity> {
+        &self.activity
     }
 
     pub(crate) fn id(&self) -> &Id {

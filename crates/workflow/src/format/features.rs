@@ -52,6 +52,12 @@ pub(crate) struct Features {
     pub(crate) progress_backlog: bool,
     /// A run that restarts asks its oldest children whether they still exist.
     pub(crate) child_probes: bool,
+    /// A step counts the processes that have died during its attempts.
+    pub(crate) deaths: bool,
+    /// A run records the thread of a blocking step, and waits for its end.
+    pub(crate) threads: bool,
+    /// Tasks run on workers.
+    pub(crate) tasks: bool,
 }
 
 impl Features {
@@ -91,6 +97,9 @@ impl Features {
             concerns: version_4,
             progress_backlog: version_4,
             child_probes: version_4,
+            deaths: version_4,
+            threads: version_4,
+            tasks: version_4,
         }
     }
 

@@ -126,6 +126,11 @@ pub(crate) fn derived(nonce: Nonce, name: &str, nth: u64) -> Nonce {
     [(fingerprint >> 64) as u64, fingerprint as u64]
 }
 
+/// The idempotency key of an operation with this [nonce](Id::nonce).
+pub(crate) fn idempotency_key([high, low]: Nonce) -> String {
+    format!("{high:016x}{low:016x}")
+}
+
 /// The key of the child that an operation with this [nonce](Id::nonce) starts.
 pub(crate) fn child_key(parent: &str, name: &str, nonce: Nonce) -> String {
     format!("{}/{:016x}", shortened(&format!("{parent}/{name}"), 230), nonce[0])
@@ -160,7 +165,7 @@ impl Entry {
         self.mark.target.as_ref().map(|target| target.text.as_str())
     }
 
-    /// How many attempts were interrupted by the loss of their node. They may have run, and are not among the `failures`.
+    /// How many attempts were interrupted by the loss of their node or worker. They may have run, and are not among the `failures`.
     #[must_use]
     pub fn lost_attempts(&self) -> u32 {
         self.mark.lost

@@ -2,6 +2,7 @@
 
 pub(crate) mod command;
 pub(crate) mod concern;
+pub(crate) mod deaths;
 pub(crate) mod ending;
 pub(crate) mod error;
 pub(crate) mod failure;
@@ -18,6 +19,7 @@ pub(crate) mod readers;
 pub(crate) mod rewind;
 pub(crate) mod summary;
 pub(crate) mod target;
+pub(crate) mod task;
 pub(crate) mod ticket;
 pub(crate) mod timetable;
 pub(crate) mod wire;

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use durable::Answered;
+use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::format::deaths::Deaths;
 use crate::format::journal::{Id, Past, Sort, milliseconds};
 use crate::format::mark::{Mark, is_default};
 use crate::format::policy::Policy;
@@ -51,8 +53,10 @@ pub(crate) enum State<'a> {
     Delayed { since_ms: u64, due_ms: u64 },
     /// It sleeps until a time of day.
     SleepingUntil { due_ms: u64 },
-    /// It waits for a permit. The grant makes it ready.
+    /// It waits for a permit, whose grant makes it ready, or for a worker.
     Queued(&'a Ticket),
+    /// A worker has begun its attempt, under this claim.
+    OnWorker { worker: &'a str, claim: u64 },
     /// Its call was sent as a message, and the answer will have this ticket. Release 0.1.4 has not recorded the `kind/key`.
     CallSent { ticket: u64, callee: Option<&'a str> },
     /// The function has yet to decode the answer.
@@ -96,6 +100,29 @@ pub(crate) struct Attempts {
     /// Where that call waits.
     #[serde(skip_serializing_if = "Option::is_none")]
     callee: Option<String>,
+    /// The following need version 4 of the store.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) deaths: Deaths,
+    /// For a task, the number of its latest call in the run's log of those.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) task: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) runner: Option<Runner>,
+}
+
+/// Where an attempt runs that does not end when the function drops it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Runner {
+    Thread(Thread),
+    Worker { name: String, claim: u64 },
+}
+
+/// The thread of a blocking step.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Thread {
+    pub(crate) node: NodeId,
+    /// Random.
+    pub(crate) id: u64,
 }
 
 /// The attempt of a call that was sent as a message.
@@ -141,8 +168,20 @@ impl Pending {
         }
     }
 
+    /// The name of the worker that runs its task.
+    #[must_use]
+    pub fn worker(&self) -> Option<&str> {
+        match self.state() {
+            State::OnWorker { worker, .. } => Some(worker),
+            _ => None,
+        }
+    }
+
     /// Decodes the stored fields.
     pub(crate) fn state(&self) -> State<'_> {
+        if let Some(Runner::Worker { name, claim }) = &self.attempts.runner {
+            return State::OnWorker { worker: name, claim: *claim };
+        }
         match (&self.child, self.due_ms, self.set_ms) {
             (Some(child), _, None) => State::ChildRunning { child },
             (Some(child), _, Some(since_ms)) => State::ChildCancelling { child, since_ms },
@@ -162,6 +201,7 @@ impl Pending {
 
     /// Encodes a state in the stored fields. A permit that was granted stays, unless the operation asks for another.
     pub(crate) fn set_state(&mut self, state: State<'_>) {
+        self.attempts.runner.take_if(|runner| matches!(runner, Runner::Worker { .. }));
         self.due_ms = None;
         self.child = None;
         self.attempts.call = None;
@@ -178,6 +218,9 @@ impl Pending {
                 self.due_ms = Some(due_ms);
             }
             State::Queued(ticket) => self.attempts.ticket = Some(ticket.clone()),
+            State::OnWorker { worker, claim } => {
+                self.attempts.runner = Some(Runner::Worker { name: worker.to_owned(), claim });
+            }
             State::CallSent { ticket, callee } => {
                 self.attempts.call = Some(SentCall::Sent(ticket));
                 self.attempts.callee = callee.map(str::to_owned);
@@ -195,9 +238,9 @@ impl Pending {
         }
     }
 
-    /// Whether it waits for a queue or for the answer to a call, which usually come soon.
+    /// Whether it waits for a queue, a worker or the answer to a call, which often come soon.
     pub(crate) fn awaits_message(&self) -> bool {
-        matches!(self.state(), State::Queued(_) | State::CallSent { .. })
+        matches!(self.state(), State::Queued(_) | State::OnWorker { .. } | State::CallSent { .. })
     }
 
     /// Whether it may take effect whatever its run does.
@@ -245,6 +288,7 @@ impl Pending {
 
     /// It gives up its permit meanwhile.
     pub(crate) fn delay(&mut self, delay: Duration, now_ms: u64) {
+        self.attempts.deaths.end_attempt();
         self.attempts.ticket = None;
         // The clock is rounded down, and a delay is never short.
         self.set_state(State::Delayed { since_ms: now_ms, due_ms: now_ms + milliseconds(delay) + 1 });

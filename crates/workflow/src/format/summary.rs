@@ -81,6 +81,9 @@ pub struct Summary {
     /// The numbers of the journal's entries that record its latest [resumes](crate::Run::resume).
     #[serde(default)]
     pub resumed: Vec<u64>,
+    /// How many tasks and blocking steps it has given up that have not stopped yet. It begins no operation meanwhile.
+    #[serde(default)]
+    pub stopping: u64,
     #[serde(default)]
     pub(crate) mode: Mode,
     #[serde(default)]

@@ -162,6 +162,8 @@ pub(crate) enum Alarm {
     Expired,
     /// A run that is being deleted has further children.
     Deleting,
+    /// The threads of blocking steps may have ended.
+    Stopping,
 }
 
 impl Wire for Start {

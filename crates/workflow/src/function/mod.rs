@@ -1,5 +1,6 @@
 //! The operations of a workflow function.
 
+mod heavy;
 pub(crate) mod operation;
 mod other_runs;
 mod pairing;
@@ -116,6 +117,18 @@ impl Workflow {
     pub fn step<'a, T, F>(
         &'a self,
         name: impl Into<String>,
+        work: impl FnMut(Step) -> F + Send + 'a,
+    ) -> Operation<'a, T>
+    where
+        F: Future<Output = Result<T, Failure>> + Send + 'a,
+        T: Serialize + DeserializeOwned + 'a,
+    {
+        self.step_from(Begin::new(name.into(), Sort::Step), work)
+    }
+
+    fn step_from<'a, T, F>(
+        &'a self,
+        begin: Begin,
         mut work: impl FnMut(Step) -> F + Send + 'a,
     ) -> Operation<'a, T>
     where
@@ -143,7 +156,7 @@ impl Workflow {
             })
         });
         let timeout = self.execution.definition.step_timeout;
-        self.operation(Begin::new(name.into(), Sort::Step), timeout, |_| (work, None), |value| value)
+        self.operation(begin, timeout, |_| (work, None), |value| value)
     }
 
     /// Calls a durable server, and records its reply in the same commit. So it takes effect **exactly once**, however long an outage.

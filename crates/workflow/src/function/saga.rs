@@ -201,7 +201,7 @@ impl<'a> Saga<'a> {
         // An undo action may fail with the same text, and is no cause.
         let causes = execution.lock().replay.trace.causes_of(&failure);
         running.is_undoing = true;
-        self.abandon_children(number);
+        self.abandon_running(number);
         let (undo, failed) = self.unwind(actions).await;
         running.is_undoing = false;
         unseen.extend(undecided);
@@ -264,11 +264,11 @@ impl<'a> Saga<'a> {
         (due, undecided)
     }
 
-    fn abandon_children(&self, number: u64) {
+    fn abandon_running(&self, number: u64) {
         let shared = &mut *self.execution.lock();
         shared.replay.note_failed_saga();
-        for child in shared.replay.abandon_children(number) {
-            shared.reports.push_back((child, Report::Withdrawn(Withdrawal::CancelChild)));
+        for id in shared.replay.abandon_running(number) {
+            shared.reports.push_back((id, Report::Withdrawn(Withdrawal::Cancel)));
             self.execution.flush(shared);
         }
     }

@@ -6,8 +6,12 @@
 //!
 //! A queue is one durable key. It needs no leases, because the holders of its permits are durable too: a *ticket* is part of its
 //! run's state, and the turn that removes it from there sends its release. `limits` has the settings, and `server` the key.
+//!
+//! A kind of tasks is a queue that grants its tickets to workers. `roster` keeps track of those, and `listener` notifies them.
 
 mod limits;
+mod listener;
+mod roster;
 mod server;
 
 use durable::{Caller, DurableAddr};
@@ -15,6 +19,8 @@ use genserver::{Request, Wire};
 use serde::{Deserialize, Serialize};
 
 pub use self::limits::{Limits, Rate};
+pub(crate) use self::listener::Listener;
+pub use self::roster::{TaskSummary, WorkerSummary};
 pub(crate) use self::server::retired::Retired;
 pub(crate) use self::server::{QueueServer, kind};
 use crate::format::error::Error;
@@ -47,6 +53,9 @@ pub struct QueueSummary {
     pub tenants: Vec<TenantSummary>,
     /// Up to 100 of the permits that are held.
     pub permits: Vec<Permit>,
+    /// For a kind of [tasks](crate::names::Task).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tasks: Option<TaskSummary>,
 }
 
 /// One tenant of a queue.
@@ -90,6 +99,17 @@ pub(crate) struct Want {
     pub(crate) operation: Option<String>,
 }
 
+/// Like [`Want`], for a task. A worker gets the grant.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct WantWorker(pub(crate) Want);
+
+/// The worker must stop the task. It keeps the permit until the run releases that, or until it is lost.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Recall {
+    pub(crate) ticket: Ticket,
+    pub(crate) run: DurableAddr<Server>,
+}
+
 /// A run that does not have the ticket answers with its release.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Grant {
@@ -122,6 +142,14 @@ pub(crate) fn publish_limits(store: &Caller, queue: &str, limits: Limits) {
 
 impl Wire for Want {
     const TAG: &'static str = "workflow.want";
+}
+
+impl Wire for WantWorker {
+    const TAG: &'static str = "workflow.want_worker";
+}
+
+impl Wire for Recall {
+    const TAG: &'static str = "workflow.recall";
 }
 
 impl Wire for Grant {

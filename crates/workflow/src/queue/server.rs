@@ -1,22 +1,23 @@
 //! The durable server of one queue. A grant reads only the first rows of its maps, however many tickets wait.
 
+mod operating;
 pub(super) mod retired;
+mod workers;
 
 use std::time::Duration;
 
-use durable::{DurableCx, Map};
-use genserver::cbor::Form;
-use genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes, Wire};
+use durable::{DurableAddr, DurableCx, Map};
+use genserver::{Cx, GenServer, HandleCast, InitError, Outcome, Routes, Wire};
 use serde::{Deserialize, Serialize};
 
+use self::workers::{TaskStage, Workers};
 use super::limits::{Limits, Meter};
-use super::{Grant, Operate, Permit, QueueSummary, Release, TenantSummary, Want};
-use crate::format::error::Error;
-use crate::format::features::Features;
+use super::{Grant, Operate, Recall, Release, Want, WantWorker};
 use crate::format::journal::since_1970_ms;
 use crate::format::mark::is_default;
-use crate::format::payload::Payload;
+use crate::format::task::Poll;
 use crate::format::ticket::Ticket;
+use crate::server::Server;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -25,9 +26,9 @@ pub(crate) struct QueueServer {
     #[serde(skip_serializing_if = "is_default")]
     changed: Limits,
     is_paused: bool,
-    waiting: Map<Line, Want>,
+    waiting: Map<Line, Claimant>,
     /// By the id of a ticket, with the time of day of its grant.
-    holders: Map<u64, (Want, u64)>,
+    holders: Map<u64, (Claimant, u64)>,
     tenants: Map<String, Tenant>,
     /// The tenants that could get a permit, in the order in which they will.
     ready: Map<(Urgency, u64), String>,
@@ -52,6 +53,22 @@ pub(crate) struct QueueServer {
     /// A rate has applied to a grant since it was loaded.
     #[serde(skip)]
     is_metered: bool,
+    /// The tasks that wait, by their arrival and the ids of their tickets. It exists from the first task on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    arrivals: Option<Map<(u64, u64), bool>>,
+    /// If this node declares it as a kind of tasks.
+    #[serde(skip)]
+    workers: Option<Workers>,
+}
+
+/// Who waits for a permit, or holds one. Except for a task, it is stored as its [`Want`].
+#[derive(Clone, Serialize, Deserialize)]
+struct Claimant {
+    ticket: Ticket,
+    run: DurableAddr<Server>,
+    operation: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    task: Option<TaskStage>,
 }
 
 /// A ticket's tenant, urgency, time and id.
@@ -104,6 +121,7 @@ pub(crate) fn kind(limits: Limits) -> durable::Kind<QueueServer> {
         .forbid_put_back()
         .runs_early::<Want>(QueueServer::may_run_early)
         .runs_early::<Release>(QueueServer::may_run_early)
+        .runs_early::<WantWorker>(QueueServer::may_run_early)
         .shares_turns()
         .trusted_types()
         .resource(limits)
@@ -122,12 +140,13 @@ impl QueueServer {
 
     /// Each handler that changes the queue begins with this, and ends with [`dispatch`](Self::dispatch).
     fn begin_turn(&mut self, cx: &mut Cx<Self>) {
-        let time_of_day_ms = since_1970_ms(cx.now());
-        self.clock.now_ms += time_of_day_ms.saturating_sub(self.clock.time_of_day_ms);
-        self.clock.time_of_day_ms = time_of_day_ms;
+        self.clock.advance(cx);
         if !std::mem::replace(&mut self.is_watched, true) {
             cx.remind_after_loss(LOST, Alarm::Lost);
-            cx.remind(AUDIT, AUDIT_PAUSE, Alarm::Audit(0));
+            // The polls of workers make an audit unnecessary.
+            if self.workers.is_none() {
+                cx.remind(AUDIT, AUDIT_PAUSE, Alarm::Audit(0));
+            }
         }
         let of_tenant = self.limits(cx).of_tenant();
         if std::mem::replace(&mut self.indexed_for, of_tenant) != of_tenant {
@@ -135,9 +154,12 @@ impl QueueServer {
         }
     }
 
-    async fn want(&mut self, want: Want, cx: &mut Cx<Self>) {
+    async fn want(&mut self, want: Claimant, cx: &mut Cx<Self>) {
         if self.holders.contains_key(&want.ticket.id).await {
-            return grant(want, cx);
+            if want.task.is_none() {
+                grant(want, cx);
+            }
+            return;
         }
         let name = want.ticket.tenant.clone();
         let mut tenant = self.tenant(&name).await;
@@ -146,17 +168,39 @@ impl QueueServer {
         if is_first && self.obstacle(cx).is_none() && self.obstacle_of(&mut tenant).is_none() {
             self.hold(want, &mut tenant, cx).await;
         } else {
-            tenant.waiting += u64::from(self.waiting.insert_trusted(line(&want.ticket), want).await);
+            self.enqueue(want, &mut tenant).await;
         }
         self.store(name, tenant).await;
+    }
+
+    /// A request may be repeated.
+    async fn enqueue(&mut self, want: Claimant, tenant: &mut Tenant) {
+        if let (Some(arrivals), Some(TaskStage::Waiting(arrived_ms))) = (&mut self.arrivals, want.task) {
+            if self.waiting.contains_key(&line(&want.ticket)).await {
+                return;
+            }
+            arrivals.insert_trusted((arrived_ms, want.ticket.id), true).await;
+        }
+        tenant.waiting += u64::from(self.waiting.insert_trusted(line(&want.ticket), want).await);
+    }
+
+    async fn dequeue(&mut self, want: &Claimant, tenant: &mut Tenant) {
+        if let (Some(arrivals), Some(TaskStage::Waiting(arrived_ms))) = (&mut self.arrivals, want.task) {
+            arrivals.remove(&(arrived_ms, want.ticket.id)).await;
+        }
+        self.waiting.remove(&line(&want.ticket)).await;
+        tenant.waiting -= 1;
     }
 
     async fn release(&mut self, ticket: Ticket) {
         let Some(mut tenant) = self.tenants.get(&ticket.tenant).await else { return };
         if self.holders.remove(&ticket.id).await {
             tenant.running -= 1;
-        } else if self.waiting.remove(&line(&ticket)).await {
-            tenant.waiting -= 1;
+            if let Some(workers) = &mut self.workers {
+                workers.roster.release(ticket.id);
+            }
+        } else if let Some(want) = self.waiting.get(&line(&ticket)).await {
+            self.dequeue(&want, &mut tenant).await;
         }
         self.store(ticket.tenant, tenant).await;
     }
@@ -171,6 +215,9 @@ impl QueueServer {
             self.first_cooling().await.map(|(due_ms, _)| due_ms),
             self.reindex_from.as_ref().map(|_| now_ms),
         ];
+        if let Some(workers) = &mut self.workers {
+            workers.send_news(cx);
+        }
         let Some(due_ms) = times.into_iter().flatten().min() else { return };
         if self.alarm_ms.is_none_or(|set_ms| due_ms < set_ms) {
             self.alarm_ms = Some(due_ms);
@@ -196,17 +243,16 @@ impl QueueServer {
         let mut tenant = self.tenant(&name).await;
         // Its limits may have been lowered since it was listed.
         if self.obstacle_of(&mut tenant).is_none() {
-            let (line, want) =
+            let (_, want) =
                 self.waiting.prefix(&name).take(1).await.pop().expect("a ready tenant has a ticket");
-            self.waiting.remove(&line).await;
-            tenant.waiting -= 1;
+            self.dequeue(&want, &mut tenant).await;
             self.hold(want, &mut tenant, cx).await;
         }
         self.store(name, tenant).await;
     }
 
     /// Grants a permit. Its tenant goes to the back.
-    async fn hold(&mut self, want: Want, tenant: &mut Tenant, cx: &mut Cx<Self>) {
+    async fn hold(&mut self, mut want: Claimant, tenant: &mut Tenant, cx: &mut Cx<Self>) {
         let rate = self.limits(cx).rate;
         let own_rate = tenant.own.or(self.indexed_for).rate;
         self.meter.pay(rate, self.clock.now_ms);
@@ -215,14 +261,18 @@ impl QueueServer {
         tenant.running += 1;
         tenant.turn = self.next_turn();
         self.granted += 1;
-        self.holders.insert_trusted(want.ticket.id, (want.clone(), self.clock.time_of_day_ms)).await;
-        grant(want, cx);
+        match self.workers.as_mut().filter(|_| want.task.is_some()) {
+            Some(workers) => workers.grant(&mut want),
+            None => grant(want.clone(), cx),
+        }
+        self.holders.insert_trusted(want.ticket.id, (want, self.clock.time_of_day_ms)).await;
     }
 
     /// What keeps the queue from granting a permit now.
     fn obstacle(&mut self, cx: &Cx<Self>) -> Option<Obstacle> {
         let limits = self.limits(cx);
-        if self.is_paused || !limits.has_room(self.holders.len()) {
+        let lacks_worker = self.workers.as_ref().is_some_and(|workers| !workers.roster.has_free_slot());
+        if self.is_paused || lacks_worker || !limits.has_room(self.holders.len()) {
             return Some(Obstacle::Limit);
         }
         self.meter.due_ms(limits.rate, self.clock.now_ms).map(Obstacle::Until)
@@ -314,64 +364,38 @@ impl QueueServer {
         }
         cx.remind(AUDIT, next.map_or(AUDIT_PAUSE, |_| AUDIT_PAGE_PAUSE), Alarm::Audit(next.unwrap_or(0)));
     }
-
-    async fn change(&mut self, operation: Operate, cx: &mut Cx<Self>) -> Result<(), Error> {
-        match operation {
-            Operate::Describe => return Ok(()),
-            _ if !Features::of(cx).queues => return Err(Error::needs_version(3, "queues")),
-            Operate::SetPaused(is_paused) => self.is_paused = is_paused,
-            Operate::SetLimits(None, limits) => {
-                self.changed = limits.map(|limits| limits.or(self.changed)).unwrap_or_default();
-            }
-            Operate::SetLimits(Some(name), limits) => {
-                self.begin_turn(cx);
-                let mut tenant = self.tenant(&name).await;
-                tenant.own =
-                    limits.map(|limits| limits.or(limits.of_tenant()).or(tenant.own)).unwrap_or_default();
-                self.store(name, tenant).await;
-            }
-        }
-        self.begin_turn(cx);
-        self.dispatch(cx).await;
-        Ok(())
-    }
-
-    async fn summary(&self, cx: &mut Cx<Self>) -> QueueSummary {
-        let limits = self.limits(cx);
-        let tenant = |(name, Tenant { running, waiting, own, .. })| {
-            let Limits { concurrency, rate, .. } = own.or(limits.of_tenant());
-            TenantSummary { name, running, waiting, concurrency, rate }
-        };
-        let permit = |(_, (Want { ticket, run, operation }, granted_ms))| {
-            let run = run.key().map(ToString::to_string).unwrap_or_default();
-            Permit { run, operation, tenant: ticket.tenant, granted_ms }
-        };
-        QueueSummary {
-            limits,
-            declared: declared(cx),
-            is_paused: self.is_paused,
-            running: self.holders.len(),
-            waiting: self.waiting.len(),
-            granted: self.granted,
-            tenants: self.tenants.range(..).take(SHOWN_MAX).await.into_iter().map(tenant).collect(),
-            permits: self.holders.range(..).take(SHOWN_MAX).await.into_iter().map(permit).collect(),
-        }
-    }
 }
 
 #[derive(Clone, Copy)]
 enum Obstacle {
-    /// A release or an operator ends it.
+    /// A release, a worker or an operator ends it.
     Limit,
     /// A rate.
     Until(u64),
+}
+
+impl Clock {
+    fn at(&self, time_of_day_ms: u64) -> u64 {
+        self.now_ms + time_of_day_ms.saturating_sub(self.time_of_day_ms)
+    }
+
+    fn advance<S: GenServer>(&mut self, cx: &mut Cx<S>) {
+        let time_of_day_ms = since_1970_ms(cx.now());
+        *self = Self { now_ms: self.at(time_of_day_ms), time_of_day_ms };
+    }
+}
+
+impl From<Want> for Claimant {
+    fn from(Want { ticket, run, operation }: Want) -> Self {
+        Self { ticket, run, operation, task: None }
+    }
 }
 
 fn line(Ticket { id, tenant, priority, since_ms, .. }: &Ticket) -> Line {
     (tenant.clone(), -i64::from(*priority), *since_ms, *id)
 }
 
-fn grant(Want { ticket, run, operation }: Want, cx: &mut Cx<QueueServer>) {
+fn grant(Claimant { ticket, run, operation, .. }: Claimant, cx: &mut Cx<QueueServer>) {
     cx.send_direct(&run, Grant { ticket, operation });
 }
 
@@ -388,15 +412,21 @@ impl Wire for Alarm {
 }
 
 impl GenServer for QueueServer {
+    async fn init(&mut self, cx: &mut Cx<Self>) -> Result<(), InitError> {
+        self.load_workers(cx).await;
+        Ok(())
+    }
+
     fn routes(routes: &mut Routes<Self>) {
         routes.call::<Operate>().cast::<Want>().cast::<Release>().cast::<Alarm>();
+        routes.call::<Poll>().cast::<WantWorker>().cast::<Recall>();
     }
 }
 
 impl HandleCast<Want> for QueueServer {
     async fn cast(&mut self, want: Want, cx: &mut Cx<Self>) -> Outcome {
         self.begin_turn(cx);
-        self.want(want, cx).await;
+        self.want(want.into(), cx).await;
         self.dispatch(cx).await;
         Outcome::Continue
     }
@@ -421,20 +451,6 @@ impl HandleCast<Alarm> for QueueServer {
         }
         self.dispatch(cx).await;
         Outcome::Continue
-    }
-}
-
-impl HandleCall<Operate> for QueueServer {
-    async fn call(
-        &mut self,
-        operation: Operate,
-        reply: ReplyTo<Result<Payload, Error>>,
-        cx: &mut Cx<Self>,
-    ) -> Outcome {
-        if let Err(error) = self.change(operation, cx).await {
-            return reply.send(Err(error));
-        }
-        reply.send(Payload::unlimited(&self.summary(cx).await, Form::Compact))
     }
 }
 

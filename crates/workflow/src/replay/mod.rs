@@ -42,7 +42,7 @@ use self::resumed::Displaced;
 use self::rules::{Rule, Rules};
 use self::trace::Trace;
 pub(crate) use self::trace::{Block, Member, Role};
-pub(crate) use self::wait::{Begin, Decision, Fit, WAITS_MAX, Withdrawal};
+pub(crate) use self::wait::{Begin, Decision, Fit, Venue, WAITS_MAX, Withdrawal};
 use self::wait::{Stage, Wait};
 use crate::format::concern::Concern;
 use crate::format::features::Features;
@@ -75,8 +75,10 @@ pub(crate) struct Replay {
     is_cancelled: bool,
     /// The place of the latest cancellation that the function has seen.
     cancellation: usize,
-    /// The children that the function has dropped, and that the server has yet to cancel.
-    dropped_children: usize,
+    /// A worker or a thread has yet to end an attempt that the run has given up.
+    pub(crate) has_stopping_attempts: bool,
+    /// The children, tasks and blocking steps that the function has dropped, and that the server has yet to cancel.
+    to_be_cancelled: usize,
     /// By the number of a saga, as [`take_unseen_calls`](Self::take_unseen_calls) describes.
     unseen_calls: BTreeMap<u64, Vec<String>>,
     pub(crate) trace: Trace,

@@ -126,7 +126,7 @@ impl Replay {
     /// Lets the operations run that may, and returns their wakers.
     pub(crate) fn allow(&mut self) -> Vec<Waker> {
         assert!(self.is_settled(), "no operation runs while another can complete");
-        if self.awaits_children() || (!self.notes.is_empty() && self.rules.keep(Rule::NoteBeforeRun)) {
+        if self.awaits_cancelled() || (!self.notes.is_empty() && self.rules.keep(Rule::NoteBeforeRun)) {
             return Vec::new();
         }
         let (cancelled, mut wakers) = (self.to_cancel(), Vec::new());
@@ -147,17 +147,19 @@ impl Replay {
         wakers
     }
 
-    /// No operation begins while a child is being cancelled, because it might compensate for what that child has yet to do.
-    fn awaits_children(&self) -> bool {
-        let is_any = self.dropped_children > 0 || self.pending.values().any(Pending::is_cancelling);
+    /// No operation begins while a child or an attempt is being cancelled, because it might compensate for what that has yet to do.
+    fn awaits_cancelled(&self) -> bool {
+        let is_any = self.to_be_cancelled > 0
+            || self.has_stopping_attempts
+            || self.pending.values().any(Pending::is_cancelling);
         is_any && self.rules.keep(Rule::ChildrenFirst)
     }
 
     /// Whether all operations wait for the server.
     pub(crate) fn is_passive(&self) -> bool {
-        let awaits_children = self.awaits_children();
+        let awaits_cancelled = self.awaits_cancelled();
         let is_passive = |wait: &Wait| match wait.stage {
-            Stage::Undecided | Stage::Gated(_) if awaits_children => true,
+            Stage::Undecided | Stage::Gated(_) if awaits_cancelled => true,
             Stage::Undecided => wait.is_parked(&self.pending),
             // An operation is still allowed at rest only if nobody polls it.
             stage => matches!(stage, Stage::Unwatched | Stage::Shelved | Stage::Allowed),

@@ -250,7 +250,7 @@ fn a_refund_waits_for_a_child_that_was_dropped() {
     needs(Rule::ChildrenFirst, &[], |replay| {
         begin(replay, Begin::new("pay".to_owned(), Sort::Child));
         assert!(runs_any(replay) && replay.poll("pay", Waker::noop()).is_ready());
-        assert_eq!(replay.withdraw("pay", false).unwrap().1, Withdrawal::CancelChild);
+        assert_eq!(replay.withdraw("pay", false).unwrap().1, Withdrawal::Cancel);
         step(replay, "refund");
         !runs_any(replay)
     });

@@ -22,6 +22,7 @@ pub(crate) struct Begin {
     pub(crate) is_cancellable: bool,
     /// Each attempt asks a queue for a permit first.
     pub(crate) needs_permit: bool,
+    pub(crate) venue: Venue,
     /// The numbers of the blocks of sagas that it is in, the innermost last.
     pub(crate) sagas: Vec<u64>,
     pub(crate) target: Option<Target>,
@@ -35,6 +36,15 @@ pub(crate) struct Begin {
     pub(crate) fit: Option<Fit>,
 }
 
+/// Where the attempts of a step run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Venue {
+    /// They end when the function drops them.
+    Function,
+    Thread,
+    Worker,
+}
+
 /// Says why a signal is not of the type that a wait expects.
 pub(crate) type Fit = Box<dyn Fn(&Payload) -> Option<String> + Send>;
 
@@ -44,6 +54,7 @@ pub(super) struct Wait {
     pub(super) is_cancellable: bool,
     pub(super) is_in_stream: bool,
     needs_permit: bool,
+    venue: Venue,
     pub(super) waker: Option<Waker>,
     fit: Option<Fit>,
     sagas: Vec<u64>,
@@ -87,8 +98,8 @@ pub(crate) enum Decision {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Withdrawal {
     Forget,
-    /// And then [acknowledge](Replay::acknowledge_dropped_child) that.
-    CancelChild,
+    /// And then [acknowledge](Replay::acknowledge_cancellation) that.
+    Cancel,
 }
 
 impl Begin {
@@ -100,6 +111,7 @@ impl Begin {
             sort,
             is_cancellable: sort != Sort::Value,
             needs_permit: false,
+            venue: Venue::Function,
             sagas: Vec::new(),
             target: None,
             undoes: None,
@@ -120,6 +132,7 @@ impl Replay {
             sort,
             is_cancellable,
             needs_permit,
+            venue,
             sagas,
             target,
             undoes,
@@ -172,6 +185,7 @@ impl Replay {
             is_in_stream,
             is_cancellable,
             needs_permit,
+            venue,
             waker: None,
             fit,
             sagas,
@@ -249,7 +263,10 @@ impl Replay {
             && id.mark.target.is_some()
             && stored.is_none_or(|stored| stored.mark.target.is_none());
         let is_new_in_saga = id.mark.is_saga_step && stored.is_none();
+        // The request for a worker stores the mark.
+        let is_new_task = stored.is_none() && self.waits[&id.name].venue == Venue::Worker;
         if (has_new_input || is_new_in_saga)
+            && !is_new_task
             && self.setup.features.marks
             && self.rules.keep(Rule::InputBeforeRun)
         {
@@ -325,11 +342,21 @@ impl Replay {
         if !self.is_under_way(&wait) {
             return None;
         }
-        if wait.id.sort == Sort::Child && wait.id.policy.children_end_first {
-            self.dropped_children += 1;
-            return Some((wait.id, Withdrawal::CancelChild));
+        if self.must_end_first(&wait) {
+            self.to_be_cancelled += 1;
+            return Some((wait.id, Withdrawal::Cancel));
         }
         Some((wait.id, Withdrawal::Forget))
+    }
+
+    /// Whether it goes on when it is dropped, so that later operations wait for its end. A deploy may have changed its venue.
+    fn must_end_first(&self, Wait { id, venue, .. }: &Wait) -> bool {
+        let runs_elsewhere =
+            |stored: &Pending| stored.attempts.task.is_some() || stored.attempts.runner.is_some();
+        match id.sort {
+            Sort::Child => id.policy.children_end_first,
+            _ => *venue != Venue::Function || self.stored(id).is_some_and(runs_elsewhere),
+        }
     }
 
     /// Whether the server knows of it, and expects the function to go on waiting for it.
@@ -361,12 +388,12 @@ impl Replay {
         self.waits.len() == 1
     }
 
-    /// The children of a failed saga that the function still keeps. The server must cancel them as if they were dropped.
-    pub(crate) fn abandon_children(&mut self, saga: u64) -> Vec<Id> {
-        let children =
-            self.waits.values().filter(|wait| wait.id.sort == Sort::Child && wait.sagas.contains(&saga));
-        let ids = Vec::from_iter(children.filter(|wait| self.is_under_way(wait)).map(|wait| wait.id.clone()));
-        self.dropped_children += ids.len();
+    /// The children, tasks and blocking steps of a failed saga that the function still keeps. The server must cancel them as if they were dropped.
+    pub(crate) fn abandon_running(&mut self, saga: u64) -> Vec<Id> {
+        let running =
+            self.waits.values().filter(|wait| self.must_end_first(wait) && wait.sagas.contains(&saga));
+        let ids = Vec::from_iter(running.filter(|wait| self.is_under_way(wait)).map(|wait| wait.id.clone()));
+        self.to_be_cancelled += ids.len();
         ids
     }
 
@@ -375,9 +402,9 @@ impl Replay {
         self.unseen_calls.remove(&saga).unwrap_or_default()
     }
 
-    /// The server has cancelled a child that the function has dropped, or has found that it has ended.
-    pub(crate) fn acknowledge_dropped_child(&mut self) {
-        self.dropped_children = self.dropped_children.checked_sub(1).expect("each is reported once");
+    /// The server has cancelled an operation that the function has dropped, or has found that it has ended.
+    pub(crate) fn acknowledge_cancellation(&mut self) {
+        self.to_be_cancelled = self.to_be_cancelled.checked_sub(1).expect("each is reported once");
     }
 }
 

@@ -153,7 +153,12 @@ impl Server {
     pub(super) fn yield_if_idle(&mut self, cx: &mut Cx<Self>) {
         let has_permits = self.extras.admission.is_some() || !self.extras.permits.is_empty();
         let is_admitted = self.extras.readmission.stage == Stage::Settled && self.awaited_queue().is_none();
-        if !(has_permits && is_admitted && self.is_idle() && Features::of(cx).links) {
+        if !(has_permits
+            && is_admitted
+            && self.is_idle()
+            && !self.works_elsewhere()
+            && Features::of(cx).links)
+        {
             return;
         }
         self.extras.readmission.place = self.change(cx, |turn| turn.run.extras.admission.take());

@@ -5,6 +5,7 @@ use std::time::Duration;
 use durable::DurableCx;
 use genserver::{Cx, Outcome};
 
+use super::stopping::CHECK_PAUSE_MAX;
 use super::{Server, TIMER, run_at};
 use crate::format::error::Error;
 use crate::format::failure::Failure;
@@ -20,8 +21,15 @@ impl Server {
             self.withdraw_calls(cx);
         }
         let mut sent = 0;
+        let mut pause = Duration::ZERO;
         while sent < CHILDREN_AT_ONCE {
-            let Some(children) = self.take_children(cx).await else { return Outcome::Stop };
+            let Some(children) = self.take_children(cx).await else {
+                if !self.keeps_permit_of_thread() {
+                    return Outcome::Stop;
+                }
+                pause = CHECK_PAUSE_MAX;
+                break;
+            };
             for child in children.iter().filter_map(|child| run_at(child, cx)).collect::<Vec<_>>() {
                 // Each message replaces a stored row, so a full outbox or inbox need not refuse the deletion.
                 cx.send_unlimited(&child, Control::Delete);
@@ -29,7 +37,7 @@ impl Server {
             }
         }
         self.extras.is_deleting = true;
-        cx.remind(TIMER, Duration::ZERO, Alarm::Deleting);
+        cx.remind(TIMER, pause, Alarm::Deleting);
         Outcome::Continue
     }
 

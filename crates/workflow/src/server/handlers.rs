@@ -5,13 +5,15 @@ use genserver::{Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, Reply
 
 use super::resumes::ResumeReply;
 use super::signals::Sender;
-use super::{Dismiss, Flush, Phase, Server, Until, definition, now_ms};
+use super::stopping::CHECK_PAUSE_MAX;
+use super::{Dismiss, Flush, Phase, Server, TIMER, Until, definition, now_ms};
 use crate::format::command::Apply;
 use crate::format::error::Error;
 use crate::format::features::Features;
 use crate::format::links::Link;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::rewind::{Resume, Resumed};
+use crate::format::task::{BeginTask, FinishTask, UpdateTask, WorkerGone};
 use crate::format::wire::{
     Alarm, Await, CheckFields, ChildEnded, ChildRefused, Control, Describe, IfMatching, Launch, Probe,
     Probed, ResumeInDetail, RunEnded, Signal, Start,
@@ -28,6 +30,7 @@ impl GenServer for Server {
         routes.call::<Start>().call::<Await>().call::<Signal>().call::<Describe>().call::<CheckFields>();
         routes.call::<Control>().call::<IfMatching>().call::<Apply>().call::<Conclusion>();
         routes.call::<Resume>().call::<ResumeInDetail>();
+        routes.call::<BeginTask>().call::<UpdateTask>().call::<FinishTask>().cast::<WorkerGone>();
         routes.cast::<Start>().cast::<Launch>().cast::<Signal>().cast::<Control>().cast::<Alarm>();
         routes
             .cast::<ChildEnded>()
@@ -290,7 +293,9 @@ impl HandleCast<Alarm> for Server {
             }
             (Alarm::Lost, Phase::Active) => self.recover(cx).await,
             (Alarm::Paused, Phase::Paused { reason, until }) => match until {
-                Until::OtherThan(process) if *process == definition(cx).process => {
+                Until::OtherThan(process)
+                    if *process == definition(cx).process || self.hold(cx).as_ref() == Some(reason) =>
+                {
                     return Outcome::fail(reason);
                 }
                 Until::Time(until_ms) if now_ms(cx) < *until_ms => return Outcome::fail(reason),
@@ -298,6 +303,10 @@ impl HandleCast<Alarm> for Server {
             },
             (Alarm::Tick, Phase::Scheduled(_)) => self.tick(cx).await,
             (Alarm::Deleting, _) => return self.delete(cx).await,
+            (Alarm::Stopping, _) => self.check_threads(cx).await,
+            (Alarm::Expired, Phase::Ended { .. }) if self.keeps_permit_of_thread() => {
+                cx.remind(TIMER, CHECK_PAUSE_MAX, Alarm::Expired)
+            }
             (Alarm::Expired, Phase::Absent) => return self.expire_early_signals(cx).await,
             (Alarm::Expired, Phase::Ended { .. }) => return Outcome::Stop,
             _ => {}

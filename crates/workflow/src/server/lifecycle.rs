@@ -180,8 +180,13 @@ impl Server {
 
     pub(super) fn pause(&mut self, reason: &str, until: Until, cx: &mut Cx<Self>) {
         self.withdraw_calls(cx);
-        self.change(cx, |turn| {
-            turn.run.pending.values_mut().for_each(|pending| pending.attempts.ticket = None);
+        self.change(cx, |mut turn| {
+            turn.stop_threads();
+            // A worker needs no function, and may have done hours of work.
+            for pending in turn.run.pending.values_mut().filter(|pending| pending.worker().is_none()) {
+                pending.attempts.ticket = None;
+                pending.attempts.deaths.end_attempt();
+            }
         });
         self.leave(Phase::Paused { reason: shortened(reason, REASON_BYTES_MAX), until }, cx);
         cx.remind(PAUSED_REMINDER, Duration::ZERO, Alarm::Paused);
@@ -201,6 +206,7 @@ impl Server {
         });
         self.extras.readmission = super::Readmission::default();
         self.extras.line = None;
+        self.extras.task_calls = None;
         if self.extras.timetable.take().is_none() {
             self.watch_failure_rate(&outcome, cx);
         }

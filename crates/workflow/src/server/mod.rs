@@ -29,7 +29,9 @@ mod requests;
 mod resumes;
 mod schedules;
 mod signals;
+mod stopping;
 pub(crate) mod survey;
+mod tasks;
 mod turn;
 
 use std::collections::BTreeMap;
@@ -50,6 +52,8 @@ use self::lifecycle::Running;
 use self::operations::{Operations, Spill};
 use self::phase::{Phase, Until};
 use self::resumes::HeldResume;
+use self::stopping::Stopping;
+pub(crate) use self::tasks::{ResultType, unusable_result};
 use crate::execution::definition::Definition;
 use crate::execution::handover::{Executor, Keeper};
 use crate::format::command::CommandId;
@@ -64,6 +68,7 @@ use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::Pending;
 use crate::format::policy::{Edition, Mode, Policy};
 use crate::format::summary::{Status, Summary, Warning};
+use crate::format::task::TaskCall;
 use crate::format::ticket::Ticket;
 use crate::format::timetable::Timetable;
 use crate::format::wire::{ChildEnded, KIND_PREFIX, Parent, RunAddr, retyped};
@@ -185,6 +190,12 @@ struct Extras {
     /// The latest bulk commands that have changed it. They outlast a restart.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     commands: Vec<CommandId>,
+    /// Those of its pending tasks, and some earlier ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task_calls: Option<Log<TaskCall>>,
+    /// They outlast the end of the run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stopping: Vec<Stopping>,
 }
 
 /// The callers that wait for the run's end.
@@ -280,6 +291,7 @@ impl Server {
             awaited_run: self.awaited_starter().and_then(|(run, _)| run.key()).map(ToString::to_string),
             timetable: self.extras.timetable.as_deref().cloned(),
             resumed: self.extras.resumed.clone(),
+            stopping: self.extras.stopping.len() as u64,
             mode: self.checks.mode,
             edition: self.checks.edition,
             reconciled: self.checks.reconciled,
@@ -337,8 +349,10 @@ impl Extras {
             is_deleting,
             stale_progress,
             commands,
+            task_calls,
+            stopping,
         } = self;
-        let has_rows = spill.is_some() || !large.is_empty() || children.is_some();
+        let has_rows = spill.is_some() || !large.is_empty() || children.is_some() || task_calls.is_some();
         let has_links =
             !executors.is_empty() || admission.is_some() || !permits.is_empty() || schedule.is_some();
         !has_rows
@@ -350,6 +364,7 @@ impl Extras {
             && !is_deleting
             && stale_progress.is_empty()
             && commands.is_empty()
+            && stopping.is_empty()
     }
 }
 

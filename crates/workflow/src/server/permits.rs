@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use durable::DurableCx;
 use genserver::Cx;
 
+use super::stopping::Stopping;
 use super::{Server, definition};
 use crate::format::pending::State;
 use crate::format::ticket::Ticket;
@@ -15,6 +16,7 @@ impl Server {
         self.pending
             .values()
             .filter_map(|pending| pending.attempts.ticket.as_ref())
+            .chain(self.extras.stopping.iter().filter_map(Stopping::ticket))
             .chain(&self.extras.admission)
     }
 
@@ -26,7 +28,7 @@ impl Server {
         }
     }
 
-    fn release(&self, ticket: Ticket, cx: &mut Cx<Self>) {
+    pub(super) fn release(&self, ticket: Ticket, cx: &mut Cx<Self>) {
         let queue = queue::address(&definition(cx).store, &ticket.queue);
         // An earlier leader may still run the attempt. It is notified after this commit, which therefore must not grant the next permit.
         let has_predecessors =
@@ -39,6 +41,9 @@ impl Server {
     }
 
     pub(super) async fn grant(&mut self, Grant { ticket, operation }: Grant, cx: &mut Cx<Self>) {
+        if self.is_stopping(ticket.id) {
+            return;
+        }
         // A function that has not begun has seen no entry.
         let seen = if self.awaits_first_permit() { 0 } else { self.journal.len() };
         let stored = match &operation {
@@ -68,6 +73,8 @@ impl Server {
                 }
             }
         });
+        self.renew_running_tasks(cx);
+        self.renew_recalls(cx);
         self.ask_queue(cx);
         self.ask_starter(cx);
     }

@@ -14,7 +14,7 @@ use crate::format::failure::{Failure, shortened};
 use crate::format::features::Features;
 use crate::format::journal::{Id, Progress};
 use crate::format::payload::{BYTES_MAX, Payload};
-use crate::format::pending::{Pending, State};
+use crate::format::pending::{Pending, Runner, State};
 use crate::format::ticket::Place;
 use crate::replay::{End, Withdrawal};
 
@@ -49,8 +49,8 @@ impl Turn<'_> {
 
     fn store(&mut self, id: &Id, report: Report) {
         let replay = &mut self.shared.as_mut().expect("the function has reported it").replay;
-        if matches!(report, Report::Withdrawn(Withdrawal::CancelChild)) {
-            replay.acknowledge_dropped_child();
+        if matches!(report, Report::Withdrawn(Withdrawal::Cancel)) {
+            replay.acknowledge_cancellation();
         }
         if replay.is_recorded(id) {
             return;
@@ -59,26 +59,27 @@ impl Turn<'_> {
             replay.acknowledge(id);
         }
         // None of these shows that its step lets the process live.
-        if !matches!(report, Report::Progress(..) | Report::Lost | Report::Want(_)) {
+        if !matches!(
+            report,
+            Report::Progress(..) | Report::Lost { .. } | Report::Want(_) | Report::Begins(..)
+        ) {
             self.run.losses = 0;
         }
+        self.settle_thread(id, &report);
         let now_ms = self.now_ms;
         match report {
             Report::Done(result) => self.record(id, result),
             Report::Now => self.record(id, Payload::of(&now_ms).map_err(Failure::from)),
-            Report::Failed { error, delay, is_named } => {
-                let delays = u32::from(is_named && Features::of(self.cx).attempt_counts);
-                let pending = self.discard_attempt(id);
-                pending.failures = pending.failures.saturating_add(1);
-                pending.attempts.delays = pending.attempts.delays.saturating_add(delays);
-                pending.last_error = Some(shortened(&error, ERROR_BYTES_MAX));
-                pending.delay(delay, now_ms);
+            Report::Failed { error, delay, is_named } => self.fail_attempt(id, &error, delay, is_named),
+            Report::Lost { has_died } => self.lose_attempt(id, "step", has_died),
+            Report::Begins(trial, thread, turn) => {
+                let attempts = &mut self.pending(id).attempts;
+                attempts.deaths.begin_attempt(trial, now_ms);
+                attempts.runner = thread.map(Runner::Thread);
+                let _unless_the_step_was_dropped = turn.send(self.cx.committed());
             }
-            Report::Lost => {
-                let attempts = &mut self.discard_attempt(id).attempts;
-                attempts.lost = attempts.lost.saturating_add(1);
-                definition(self.cx).statistics.series("step").end(None, Some("lost"));
-            }
+            Report::Excused => self.pending(id).attempts.deaths.excuse_attempt(),
+            Report::Task(place, call) => self.request_worker(id, place, &call),
             Report::Continued => {}
             Report::Want(place) => self.want(id, place),
             Report::Overdue(ticket) => {
@@ -109,10 +110,47 @@ impl Turn<'_> {
                 // Each turn would write the copy of its input that a termination has left in the state.
                 self.run.checks.waits.retain(|name, abandoned| *name != id.name || !abandoned.is(id));
             }
-            Report::Withdrawn(Withdrawal::CancelChild) if self.cancel_child(id) => {}
+            Report::Withdrawn(Withdrawal::Cancel) if self.cancel_child(id) => {}
             Report::Withdrawn(_) if self.is_sent(id) => self.withdraw_call(id),
             Report::Withdrawn(_) => drop(self.close(id, false)),
         }
+    }
+
+    /// Any report that ends an attempt shows whether its thread may still run.
+    fn settle_thread(&mut self, id: &Id, report: &Report) {
+        let Some(pending) = self.run.pending.get_mut(&id.name).filter(|pending| pending.is(id)) else {
+            return;
+        };
+        match report {
+            Report::Done(_) | Report::Failed { .. } | Report::Lost { has_died: true } => {
+                pending.attempts.runner = None
+            }
+            _ if report.is_interim() || matches!(report, Report::Announced) => {}
+            _ => self.stop_attempt(&id.name),
+        }
+    }
+
+    /// `is_named`: the failure has named the delay.
+    pub(super) fn fail_attempt(&mut self, id: &Id, error: &str, delay: Duration, is_named: bool) {
+        let now_ms = self.now_ms;
+        let delays = u32::from(is_named && Features::of(self.cx).attempt_counts);
+        let pending = self.discard_attempt(id);
+        pending.failures = pending.failures.saturating_add(1);
+        pending.attempts.delays = pending.attempts.delays.saturating_add(delays);
+        pending.last_error = Some(shortened(error, ERROR_BYTES_MAX));
+        pending.delay(delay, now_ms);
+    }
+
+    /// `series` is its name in metrics.
+    pub(super) fn lose_attempt(&mut self, id: &Id, series: &'static str, has_died: bool) {
+        let definition = definition(self.cx);
+        let now_ms = self.now_ms;
+        if has_died && Features::of(self.cx).deaths {
+            self.pending(id).attempts.deaths.add(&definition.build, now_ms);
+        }
+        let attempts = &mut self.discard_attempt(id).attempts;
+        attempts.lost = attempts.lost.saturating_add(1);
+        definition.statistics.series(series).end(None, Some("lost"));
     }
 
     /// For half as long as it has waited already.
@@ -139,7 +177,7 @@ impl Turn<'_> {
     }
 
     /// `None` is the mark of a new attempt.
-    fn store_piece(&mut self, id: &Id, value: Option<durable::Value>) {
+    pub(super) fn store_piece(&mut self, id: &Id, value: Option<durable::Value>) {
         let features = Features::of(self.cx);
         let pending = self.pending(id);
         pending.has_progress = true;
@@ -155,8 +193,9 @@ impl Turn<'_> {
     }
 
     /// An attempt has ended without a result. Below version 3 of the store only the next one tells the followers.
-    fn discard_attempt(&mut self, id: &Id) -> &mut Pending {
+    pub(super) fn discard_attempt(&mut self, id: &Id) -> &mut Pending {
         let pending = self.pending(id);
+        pending.attempts.deaths.end_attempt();
         pending.attempts.ticket = None;
         pending.set_state(State::Ready);
         if pending.has_progress && !pending.attempts.is_discarded && Features::of(self.cx).attempt_counts {
@@ -170,5 +209,5 @@ impl Turn<'_> {
 const CROWDED_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
 const NO_ROOM_DELAY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
 const NO_ROOM: &str = "it waits for room: the other run's inbox is full, or its shard does not keep up";
-const UPGRADE_PAUSE: Duration = Duration::from_secs(10);
+pub(super) const UPGRADE_PAUSE: Duration = Duration::from_secs(10);
 const ERROR_BYTES_MAX: usize = 256;

@@ -99,7 +99,7 @@ impl Server {
             Control::Retry => {
                 self.check_children(cx);
                 self.check_calls(cx);
-                self.retry(cx).await
+                self.retry_despite_holds(cx).await
             }
             Control::Accept => self.accept(cx).await,
             Control::Terminate => {
@@ -150,7 +150,7 @@ impl Server {
         false
     }
 
-    /// A step may end its process, and would then end that of each new leader. So its run waits ever longer.
+    /// The function may end its process before any step has counted that, and would then end that of each new leader. So its run waits ever longer.
     pub(super) async fn recover(&mut self, cx: &mut Cx<Self>) {
         if self.running.is_some() {
             return cx.remind_after_loss(LOST, Alarm::Lost);

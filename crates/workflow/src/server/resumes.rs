@@ -64,7 +64,7 @@ impl Server {
             (Phase::Paused { .. }, _) if self.checks.awaits_choices && choices.has_choices() => {
                 return self.resume_paused(choices, cx).await;
             }
-            (Phase::Paused { .. }, _) => choices.is_dry_run || self.retry(cx).await,
+            (Phase::Paused { .. }, _) => choices.is_dry_run || self.retry_despite_holds(cx).await,
             (Phase::Active | Phase::Waiting(_), _) => false,
         };
         Ok(Resumed::without_repetitions(is_changed))

@@ -12,7 +12,7 @@ use crate::execution::Shared;
 use crate::format::failure::{Again, Failure};
 use crate::format::features::Features;
 use crate::format::journal::{Entry, Id, Progress, Sort, derived};
-use crate::format::mark::{Mark, Note};
+use crate::format::mark::{Mark, Note, is_default};
 use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::{Attempts, Pending, State};
 use crate::format::rewind::Resume;
@@ -55,6 +55,7 @@ impl Server {
         if let Some((execution, shared)) = execution.as_ref().zip(shared.as_deref_mut()) {
             self.dismiss_predecessors(shared, cx);
             shared.replay.end_turn(&self.pending, self.is_cancelled);
+            shared.replay.has_stopping_attempts = !self.extras.stopping.is_empty();
             shared.stored_label = self.label.clone().map(|(label, _)| label);
             execution.polls.notify();
         }
@@ -92,7 +93,7 @@ impl Server {
             Next::Follow(_) => unreachable!("a turn follows its function once"),
             Next::Wait(phase) => self.leave(phase, cx),
             // The end of the last one wakes the run, and its replay comes to the same end.
-            Next::End(End::Returned(_) | End::Restarted(_)) if self.cancel_children(cx) => {
+            Next::End(End::Returned(_) | End::Restarted(_)) if self.cancel_running(cx) => {
                 self.leave(Phase::Waiting(BTreeMap::new()), cx);
             }
             Next::End(End::Returned(outcome)) => self.end(outcome, cx),
@@ -101,6 +102,12 @@ impl Server {
             }
             Next::End(End::Restarted(input)) => self.restart(input, cx).await,
         }
+    }
+
+    /// The function has ended. Returns whether the run must wait for a child or an attempt.
+    fn cancel_running(&mut self, cx: &mut Cx<Self>) -> bool {
+        let awaits_attempt = self.stop_attempts(cx);
+        self.cancel_children(cx) || awaits_attempt
     }
 
     async fn restart(&mut self, input: Payload, cx: &mut Cx<Self>) {
@@ -180,21 +187,33 @@ impl Turn<'_> {
             (wait.sort == Sort::Wait || wait.mark.outlasts_deploys())
                 && !replay.history().is_reached(name, wait.nth)
         });
-        // A deploy has removed these steps, or put a wait before them. Their followers still need their ends, and a replay their marks.
-        let is_announced = |pending: &Pending| pending.sort == Sort::Step && pending.mark.outlasts_deploys();
-        self.run.pending.retain(|_, pending| {
-            pending.is_parked() || pending.is_sent() || pending.has_progress || is_announced(pending)
-        });
-        for unreached in self.run.pending.values_mut().filter(|step| !step.is_parked()) {
-            unreached.failures = 0;
-            unreached.attempts.delays = 0;
-            unreached.attempts.ticket = None;
-        }
+        self.forget_unreached();
         // A step that ends its process may wait for a permit before each attempt.
         if self.run.pending.values().all(|pending| pending.attempts.lost == 0) {
             self.run.losses = 0;
         }
         Next::Wait(phase)
+    }
+
+    /// The function leaves memory. A deploy has removed the steps that are ready, or put a wait before them.
+    fn forget_unreached(&mut self) {
+        self.stop_threads();
+        // They may only wait for that attempt.
+        let are_unreached = self.run.extras.stopping.is_empty();
+        self.run.pending.retain(|_, pending| {
+            if pending.is_parked() {
+                return true;
+            }
+            pending.attempts.ticket = None;
+            if !are_unreached {
+                return true;
+            }
+            pending.failures = 0;
+            pending.attempts.delays = 0;
+            // Followers still need their ends, a replay their marks, and a rollback their deaths.
+            let is_announced = pending.sort == Sort::Step && pending.mark.outlasts_deploys();
+            pending.is_sent() || pending.has_progress || is_announced || !is_default(&pending.attempts.deaths)
+        });
     }
 
     /// Stores what the checks of the replay have found.
@@ -224,6 +243,7 @@ impl Turn<'_> {
     /// What is stored about an operation. It replaces an earlier one of its name.
     pub(super) fn pending(&mut self, id: &Id) -> &mut Pending {
         if !self.run.pending.get(&id.name).is_some_and(|pending| pending.is(id)) {
+            self.stop_attempt(&id.name);
             let mut pending = storable(id, self.cx);
             pending.is_inserted = self.is_inserted(id) && Features::of(self.cx).marks;
             self.run.pending.insert(id.name.clone(), pending);
@@ -237,6 +257,7 @@ impl Turn<'_> {
 
     pub(super) fn close(&mut self, id: &Id, has_succeeded: bool) -> Option<Pending> {
         self.run.pending.get(&id.name).filter(|pending| pending.is(id))?;
+        self.stop_attempt(&id.name);
         let pending = self.run.pending.remove(&id.name)?;
         if pending.has_progress && !pending.attempts.is_discarded && !has_succeeded {
             self.run.emit(Progress::Restarted(id.name.clone()));
@@ -258,7 +279,7 @@ impl Turn<'_> {
             mut mark,
             is_inserted: was_inserted,
             has_progress,
-            attempts: Attempts { lost, is_discarded, .. },
+            attempts: Attempts { lost, is_discarded, task, .. },
             ..
         } = self.close(id, result.is_ok()).unwrap_or_else(|| Pending::new(id));
         // The build that has begun it knew its place, even if this one lacks an operation before it.
@@ -286,7 +307,8 @@ impl Turn<'_> {
             last_error,
             result: result.map_err(Failure::recorded),
             unread: BTreeMap::new(),
-            is_inserted: !is_in_order && self.is_inserted(id),
+            // The result of a task may arrive while the function is anywhere, or not in memory.
+            is_inserted: if task.is_some() { was_inserted } else { !is_in_order && self.is_inserted(id) },
             mark,
         });
     }

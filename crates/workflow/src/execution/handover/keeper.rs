@@ -9,13 +9,14 @@ use genserver::{
     Addr, CallError, Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, ReplyTo, Request, Routes,
     Stage, Wire,
 };
-use netkernel::BoxFuture;
-use netkernel::host::{self, StopGuard};
+use netkernel::host::{self, StopGuard, Tasks};
+use netkernel::{BoxFuture, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{AttemptId, Executor, Piece, Record, Records};
 use crate::execution::Execution;
+use crate::execution::activity::BLOCKING;
 use crate::execution::definition::Definition;
 use crate::execution::polling::locked;
 use crate::execution::report::Report;
@@ -23,14 +24,14 @@ use crate::execution::step::Step;
 use crate::format::failure::{Again, Failure};
 use crate::format::journal::Id;
 use crate::format::payload::{Payload, Recorded};
-use crate::format::pending::Pending;
+use crate::format::pending::{Pending, Thread};
 use crate::format::wire::KIND_PREFIX;
 
 /// Each node has one for each kind. The kind's tasks end with it.
 pub(crate) struct Keeper {
     definition: Arc<Definition>,
     startup: Startup,
-    tasks: Option<StopGuard>,
+    tasks: Vec<StopGuard>,
 }
 
 /// A task of the kind that begins with its keeper.
@@ -40,8 +41,10 @@ type Startup = fn(Arc<Definition>) -> BoxFuture<'static, ()>;
 pub(crate) enum PriorAttempt {
     NotBegun,
     Ended(Recorded),
-    /// One of them is gone, and may have begun it.
-    Lost,
+    /// One of them may have begun it, and has no outcome.
+    Lost {
+        has_died: bool,
+    },
 }
 
 /// Asks for news of an attempt, and renews its lease.
@@ -69,6 +72,8 @@ enum ClaimReply {
         part: Bytes,
         is_last: bool,
     },
+    /// Like `Running`, for an attempt that is [excused](Report::Excused).
+    Excused,
 }
 
 /// Ends the attempts of an execution, except those of these steps.
@@ -79,6 +84,10 @@ struct Dismiss {
     kept: Vec<String>,
 }
 
+/// Asks a blocking attempt to stop. The reply is whether it has.
+#[derive(Debug, Serialize, Deserialize)]
+struct StopThread(u64);
+
 /// Follows the attempt to its end, if an earlier execution has it.
 pub(crate) async fn inherit(execution: &Arc<Execution>, id: &Id, pending: &Pending) -> PriorAttempt {
     let predecessors = execution.lock().tenure.as_ref().map(|tenure| tenure.predecessors.clone());
@@ -86,7 +95,12 @@ pub(crate) async fn inherit(execution: &Arc<Execution>, id: &Id, pending: &Pendi
     for executor in predecessors.unwrap_or_default().iter().rev() {
         match follow(execution, executor, id, pending).await {
             PriorAttempt::NotBegun => {}
-            PriorAttempt::Lost => prior = PriorAttempt::Lost,
+            PriorAttempt::Lost { has_died } => {
+                let has_died = has_died && pending.attempts.deaths.may_concern(executor.1);
+                if has_died || matches!(prior, PriorAttempt::NotBegun) {
+                    prior = PriorAttempt::Lost { has_died };
+                }
+            }
             ended @ PriorAttempt::Ended(_) => {
                 host::reached("an attempt outlasts its leader");
                 return ended;
@@ -97,15 +111,17 @@ pub(crate) async fn inherit(execution: &Arc<Execution>, id: &Id, pending: &Pendi
 }
 
 async fn follow(execution: &Arc<Execution>, executor: &Executor, id: &Id, pending: &Pending) -> PriorAttempt {
-    let (keeper, Executor(_, process, number)) = (address(&execution.definition, executor), executor);
+    let (keeper, Executor(_, process, number)) = (address(&execution.definition, &executor.0), executor);
     let attempt = AttemptId::of(*number, id, pending);
     let mut claim =
         Claim { process: *process, attempt, emitted: pending.attempts.emitted, parts: 0, waits: false };
     let (step, mut parts) = (Step::new(execution, id, 0, None), Vec::new());
+    let mut is_excused = false;
     loop {
         match ask(&keeper, &claim).await {
             ClaimReply::Unknown if !claim.waits => return PriorAttempt::NotBegun,
-            ClaimReply::Unknown | ClaimReply::Gone => return PriorAttempt::Lost,
+            ClaimReply::Unknown => return PriorAttempt::Lost { has_died: false },
+            ClaimReply::Gone => return PriorAttempt::Lost { has_died: true },
             ClaimReply::Failed(mut failure, again) => {
                 failure.again = again;
                 return PriorAttempt::Ended(Err(failure));
@@ -124,7 +140,11 @@ async fn follow(execution: &Arc<Execution>, executor: &Executor, id: &Id, pendin
                 claim.emitted += 1;
             }
             ClaimReply::Running if !claim.waits => execution.report(id, Report::Continued),
-            ClaimReply::Running => {}
+            ClaimReply::Excused if !is_excused => {
+                is_excused = true;
+                execution.report(id, Report::Excused);
+            }
+            ClaimReply::Running | ClaimReply::Excused => {}
         }
         claim.waits = true;
     }
@@ -150,11 +170,8 @@ async fn ask(keeper: &Addr<Keeper>, claim: &Claim) -> ClaimReply {
 
 /// After a turn has committed, ends the attempts of earlier executions that the run does not need. A lease would end them later.
 pub(crate) fn dismiss(definition: &Definition, executors: &[Executor], kept: &[String], turn: Committed) {
-    let message = |executor @ Executor(_, process, execution): &Executor| {
-        (
-            address(definition, executor),
-            Dismiss { process: *process, execution: *execution, kept: kept.to_vec() },
-        )
+    let message = |Executor(node, process, execution): &Executor| {
+        (address(definition, node), Dismiss { process: *process, execution: *execution, kept: kept.to_vec() })
     };
     let messages = Vec::from_iter(executors.iter().map(message));
     definition.records.tasks().spawn(async move {
@@ -166,14 +183,38 @@ pub(crate) fn dismiss(definition: &Definition, executors: &[Executor], kept: &[S
     });
 }
 
-fn address(definition: &Definition, Executor(node, ..): &Executor) -> Addr<Keeper> {
+/// Asks a blocking attempt to stop. Returns whether it has, or its node is gone.
+pub(crate) async fn stop_thread(definition: &Definition, Thread { node, id }: &Thread) -> bool {
+    let reply = address(definition, node).call(StopThread(*id)).timeout(CLAIM_TIMEOUT).await;
+    !matches!(reply, Ok(false) | Err(CallError::Overloaded))
+}
+
+/// The attempts that a graceful stop cuts short have not ended their process.
+async fn excuse_at_stop(definition: Arc<Definition>) {
+    definition.store.stopping().await;
+    for record in definition.records.all() {
+        record.excuse();
+    }
+}
+
+/// Names a step while it still blocks, because it may never return.
+async fn watch_polls(definition: Arc<Definition>) {
+    loop {
+        tokio::time::sleep(BLOCKING).await;
+        for record in definition.records.all() {
+            definition.report_blocking(&record.key, &record.name.step, &record.activity);
+        }
+    }
+}
+
+fn address(definition: &Definition, node: &NodeId) -> Addr<Keeper> {
     definition.store.system().addr(node, [KIND_PREFIX, &definition.name].concat())
 }
 
 impl Keeper {
     pub(crate) fn start(definition: &Arc<Definition>, startup: Startup) {
         let name = [KIND_PREFIX, &definition.name].concat();
-        let keeper = Self { definition: Arc::clone(definition), startup, tasks: None };
+        let keeper = Self { definition: Arc::clone(definition), startup, tasks: Vec::new() };
         if let Err(error) = definition.store.system().spawn(name, keeper).mailbox(MAILBOX).unlisted().begin()
         {
             tracing::warn!(
@@ -195,12 +236,16 @@ impl GenServer for Keeper {
     async fn init(&mut self, _: &mut Cx<Self>) -> Result<(), InitError> {
         let tasks = self.records().tasks();
         tasks.spawn((self.startup)(Arc::clone(&self.definition)));
-        self.tasks = Some(tasks.guard());
+        tasks.spawn(excuse_at_stop(Arc::clone(&self.definition)));
+        if self.definition.isolated.is_some() {
+            tasks.spawn(watch_polls(Arc::clone(&self.definition)));
+        }
+        self.tasks = self.definition.isolated.iter().chain([tasks]).map(Tasks::guard).collect();
         Ok(())
     }
 
     fn routes(routes: &mut Routes<Self>) {
-        routes.call::<Claim>().cast::<Dismiss>();
+        routes.call::<Claim>().call::<StopThread>().cast::<Dismiss>();
     }
 }
 
@@ -214,7 +259,10 @@ impl HandleCall<Claim> for Keeper {
         self.records().lease(Arc::clone(&record));
         record.forget_pieces(claim.emitted);
         self.records().tasks().spawn(async move {
-            let has_updates = record.until(|state| !state.pieces.is_empty() || state.outcome.is_some());
+            let was_excused = locked(&record.state).is_excused;
+            let has_updates = record.until(|state| {
+                !state.pieces.is_empty() || state.outcome.is_some() || state.is_excused != was_excused
+            });
             if claim.waits {
                 let _still_running = tokio::time::timeout(POLL, has_updates).await;
             }
@@ -233,6 +281,7 @@ fn news(record: &Record, parts: usize) -> ClaimReply {
             is_last: value.part(parts.saturating_add(1)).is_none(),
         },
         (None, Some(Err(failure))) => ClaimReply::Failed(failure.clone(), failure.again),
+        (None, None) if state.is_excused => ClaimReply::Excused,
         (None, None) => ClaimReply::Running,
     }
 }
@@ -246,6 +295,20 @@ impl HandleCast<Dismiss> for Keeper {
         }
         Outcome::Continue
     }
+}
+
+impl HandleCall<StopThread> for Keeper {
+    async fn call(&mut self, StopThread(id): StopThread, reply: ReplyTo<bool>, _: &mut Cx<Self>) -> Outcome {
+        reply.send(self.records().stop_thread(id))
+    }
+}
+
+impl Wire for StopThread {
+    const TAG: &'static str = "workflow.stop_thread";
+}
+
+impl Request for StopThread {
+    type Reply = bool;
 }
 
 impl Wire for Claim {

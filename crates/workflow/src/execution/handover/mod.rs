@@ -21,14 +21,16 @@ use std::time::Duration;
 
 use durable::{Committed, Work};
 use netkernel::NodeId;
-use netkernel::host::{StopGuard, Tasks};
+use netkernel::host::{self, StopGuard, Tasks};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub(crate) use self::keeper::{Keeper, PriorAttempt, dismiss, inherit};
+pub(crate) use self::keeper::{Keeper, PriorAttempt, dismiss, inherit, stop_thread};
 use crate::execution::Execution;
+use crate::execution::activity::{Activity, withdrawn};
 use crate::execution::polling::locked;
+use crate::execution::trials::Seat;
 use crate::format::journal::Id;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::Pending;
@@ -54,6 +56,8 @@ pub(crate) type Piece = Option<Payload>;
 /// The attempts of one kind on one node, from their beginning until their outcomes are committed.
 pub(crate) struct Records {
     all: Mutex<BTreeMap<AttemptId, (Arc<Record>, Work)>>,
+    /// The blocking attempts by their ids. A thread may outlive its record.
+    threads: Mutex<BTreeMap<u64, Weak<Activity>>>,
     executions: AtomicU64,
     tasks: Tasks,
 }
@@ -70,6 +74,11 @@ struct AttemptId {
 
 pub(crate) struct Record {
     name: AttemptId,
+    /// Of its run.
+    key: String,
+    activity: Arc<Activity>,
+    /// A leader of release 0.1.4 could not read an excuse.
+    counts_deaths: bool,
     state: Mutex<State>,
     changed: Notify,
 }
@@ -84,6 +93,8 @@ struct State {
     /// Once it has lost its server: when it is dropped, unless a successor claims it again.
     lease: Option<Instant>,
     is_dismissed: bool,
+    /// As [`Report::Excused`](super::report::Report::Excused).
+    is_excused: bool,
 }
 
 /// An attempt that has begun. If it is dropped with an outcome that is not committed, its record stays for a successor.
@@ -102,14 +113,25 @@ pub(crate) fn has_predecessors(execution: &Execution) -> bool {
 }
 
 /// `None` if the node is stopping, or the execution has lost its server.
-pub(crate) fn begin(execution: &Execution, id: &Id, pending: &Pending) -> Option<Begun> {
+pub(crate) fn begin(
+    execution: &Execution,
+    id: &Id,
+    pending: &Pending,
+    activity: &Arc<Activity>,
+) -> Option<Begun> {
     let (records, shared) = (&execution.definition.records, execution.lock());
     let tenure = shared.tenure.as_ref().filter(|_| !shared.replay.is_deposed())?;
     let work = Some(execution.definition.store.begin_work()).filter(|work| !work.is_late())?;
     let alive = Some(tenure.alive.upgrade()?);
     let state = Mutex::new(State { first_piece: pending.attempts.emitted, ..State::default() });
-    let record =
-        Arc::new(Record { name: AttemptId::of(tenure.number, id, pending), state, changed: Notify::new() });
+    let record = Arc::new(Record {
+        name: AttemptId::of(tenure.number, id, pending),
+        key: execution.key.clone(),
+        activity: Arc::clone(activity),
+        counts_deaths: shared.replay.features().deaths,
+        state,
+        changed: Notify::new(),
+    });
     locked(&records.all).insert(record.name.clone(), (Arc::clone(&record), work));
     Some(Begun {
         records: Arc::clone(records),
@@ -150,7 +172,7 @@ impl AttemptId {
 
 impl Records {
     pub(crate) fn new(tasks: Tasks) -> Self {
-        Self { all: Mutex::default(), executions: AtomicU64::new(0), tasks }
+        Self { all: Mutex::default(), threads: Mutex::default(), executions: AtomicU64::new(0), tasks }
     }
 
     pub(crate) fn next_execution(&self) -> u64 {
@@ -160,6 +182,26 @@ impl Records {
     /// They end with the node.
     pub(crate) fn tasks(&self) -> &Tasks {
         &self.tasks
+    }
+
+    /// Returns the id under which a run can stop it.
+    pub(crate) fn add_thread(&self, activity: &Arc<Activity>) -> u64 {
+        let id = host::random();
+        let threads = &mut *locked(&self.threads);
+        threads.retain(|_, thread| thread.strong_count() > 0);
+        threads.insert(id, Arc::downgrade(activity));
+        id
+    }
+
+    /// Returns whether it has ended, or will never begin.
+    fn stop_thread(&self, id: u64) -> bool {
+        let Some(activity) = locked(&self.threads).get(&id).and_then(Weak::upgrade) else { return true };
+        activity.stop(withdrawn());
+        !activity.is_running()
+    }
+
+    fn all(&self) -> Vec<Arc<Record>> {
+        locked(&self.all).values().map(|(record, _)| Arc::clone(record)).collect()
     }
 
     fn of(&self, execution: u64) -> Vec<Arc<Record>> {
@@ -195,6 +237,14 @@ impl Records {
 }
 
 impl Record {
+    pub(crate) fn activity(&self) -> Arc<Activity> {
+        Arc::clone(&self.activity)
+    }
+
+    fn excuse(&self) {
+        self.change(|state| state.is_excused = self.counts_deaths);
+    }
+
     /// Returns its number.
     pub(crate) fn add_piece(&self, piece: Piece) -> u64 {
         self.change(|state| {
@@ -245,8 +295,24 @@ impl Begun {
         Arc::clone(&self.record)
     }
 
+    /// It is a trial until its outcome is committed, or the next one begins.
+    pub(crate) fn keep(&self, mut seat: Seat) {
+        let record = self.record();
+        self.records.tasks().spawn(async move {
+            host::select! {
+                biased;
+                () = record.until(|state| state.is_dismissed) => {}
+                () = seat.passed() => record.excuse(),
+            }
+        });
+    }
+
     /// Waits until its run has given it up.
-    pub(crate) async fn dismissed(&self) {
+    pub(crate) async fn dismissed(&self, on_excuse: impl FnOnce()) {
+        self.record.until(|state| state.is_dismissed || state.is_excused).await;
+        if !locked(&self.record.state).is_dismissed {
+            on_excuse();
+        }
         self.record.until(|state| state.is_dismissed).await;
     }
 

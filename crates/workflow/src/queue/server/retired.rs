@@ -2,6 +2,7 @@
 //!
 //! It grants nothing. It keeps count of the tickets and keeps an operator's limits, because a rollback may bring the queue back.
 //! Once no member declares the queue, it has the waiting runs replay, so that they ask the queue of their own build.
+//! It takes no polls, so the tasks that run count as lost then.
 
 use std::time::Duration;
 
@@ -9,9 +10,9 @@ use durable::{Caller, DurableCx};
 use genserver::{Cx, GenServer, HandleCast, Outcome, Routes, Wire};
 use serde::{Deserialize, Serialize};
 
-use super::{AUDIT, Alarm, DUE, LOST, QueueServer, ROWS_AT_ONCE, line};
+use super::{AUDIT, Alarm, Claimant, DUE, LOST, QueueServer, ROWS_AT_ONCE};
 use crate::format::wire::Control;
-use crate::queue::{QUEUE_PREFIX, Release, Want};
+use crate::queue::{QUEUE_PREFIX, Recall, Release, Want, WantWorker};
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -30,24 +31,47 @@ impl Retired {
                 cx.cancel_reminder(reminder);
             }
         }
-        if !self.0.waiting.is_empty() && self.0.alarm_ms.is_none() {
+        if (!self.0.waiting.is_empty() || self.has_running_tasks()) && self.0.alarm_ms.is_none() {
             self.0.alarm_ms = Some(self.0.clock.now_ms);
             cx.remind(DUE, pause, Alarm::Due);
         }
         Outcome::Continue
     }
 
+    fn has_running_tasks(&self) -> bool {
+        self.0.arrivals.is_some() && !self.0.holders.is_empty()
+    }
+
+    async fn want(&mut self, want: Claimant, cx: &mut Cx<Self>) -> Outcome {
+        if !self.0.holders.contains_key(&want.ticket.id).await {
+            let name = want.ticket.tenant.clone();
+            let mut tenant = self.0.tenant(&name).await;
+            self.0.enqueue(want, &mut tenant).await;
+            self.0.store(name, tenant).await;
+        }
+        self.watch(CHECK_PAUSE, cx)
+    }
+
     /// Sends a page of the waiting runs away. Returns when to go on.
     async fn evict(&mut self, cx: &mut Cx<Self>) -> Duration {
-        let page = self.0.waiting.range(..).take(ROWS_AT_ONCE).await;
+        let waiting = self.0.waiting.range(..).take(ROWS_AT_ONCE).await;
+        let mut page = Vec::from_iter(waiting.into_iter().map(|(_, want)| want));
+        if self.has_running_tasks() {
+            let holders = self.0.holders.range(..).take(ROWS_AT_ONCE).await;
+            page.extend(holders.into_iter().map(|(_, (holder, _))| holder));
+        }
         let store = cx.resource::<Caller>().expect("the kind has it");
         let is_declared = |queue| !store.members_with(&[QUEUE_PREFIX, queue].concat()).is_empty();
-        if page.first().is_some_and(|(_, want)| is_declared(&want.ticket.queue)) {
+        if page.first().is_some_and(|want| is_declared(&want.ticket.queue)) {
             return CHECK_PAUSE;
         }
-        for (_, Want { ticket, run, .. }) in page {
-            self.0.release(ticket).await;
-            cx.send_unlimited(&run, Control::Retry);
+        for want in page {
+            if want.task.is_some() {
+                self.0.revoke(want, cx).await;
+            } else {
+                self.0.release(want.ticket).await;
+                cx.send_unlimited(&want.run, Control::Retry);
+            }
         }
         PAGE_PAUSE
     }
@@ -59,18 +83,27 @@ impl Wire for Retired {
 
 impl GenServer for Retired {
     fn routes(routes: &mut Routes<Self>) {
-        routes.cast::<Want>().cast::<Release>().cast::<Alarm>();
+        routes.cast::<Want>().cast::<Release>().cast::<Alarm>().cast::<WantWorker>().cast::<Recall>();
     }
 }
 
 impl HandleCast<Want> for Retired {
     async fn cast(&mut self, want: Want, cx: &mut Cx<Self>) -> Outcome {
-        if !self.0.holders.contains_key(&want.ticket.id).await {
-            let name = want.ticket.tenant.clone();
-            let mut tenant = self.0.tenant(&name).await;
-            tenant.waiting += u64::from(self.0.waiting.insert(line(&want.ticket), want).await);
-            self.0.store(name, tenant).await;
-        }
+        self.want(want.into(), cx).await
+    }
+}
+
+impl HandleCast<WantWorker> for Retired {
+    async fn cast(&mut self, want: WantWorker, cx: &mut Cx<Self>) -> Outcome {
+        self.0.clock.advance(cx);
+        let want = self.0.waiting_task(want);
+        self.want(want, cx).await
+    }
+}
+
+impl HandleCast<Recall> for Retired {
+    async fn cast(&mut self, recall: Recall, cx: &mut Cx<Self>) -> Outcome {
+        self.0.recall(recall, cx).await;
         self.watch(CHECK_PAUSE, cx)
     }
 }

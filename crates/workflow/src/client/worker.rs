@@ -1,0 +1,149 @@
+//! The calls of a worker, and the parts that it shares with steps. They are for the crate `clusterluck-worker` only.
+
+use std::any::type_name;
+use std::time::Duration;
+
+use durable::{Caller, DurableAddr};
+use genserver::cbor::Form;
+use netkernel::host::{self, StopGuard};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use crate::execution::activity::{Activity, timed_out, withdrawn};
+pub use crate::execution::blocking::{Emitted, Emitter, on_thread};
+pub use crate::execution::polling::{locked, text_of};
+pub use crate::execution::runtime::isolated;
+pub use crate::execution::trials::Seat;
+pub use crate::format::deaths::Suspicion;
+use crate::format::error::Error;
+use crate::format::failure::{Failure, shortened};
+use crate::format::payload::Payload;
+pub use crate::format::task::{
+    Assignment, Demand, Load, News, Offer, POLL_PERIOD, Permission, SLOTS_MAX, Update, WorkerPhase,
+};
+use crate::format::task::{
+    BeginTask, FinishTask, Poll, TASK_PREFIX, TaskOutcome, UpdateTask, WORKER_NAME_BYTES_MAX,
+};
+use crate::queue::{self, Listener, QueueServer};
+use crate::server::Server;
+
+/// One worker's way to one kind of tasks. Each call is safe to repeat after any error.
+#[derive(Debug)]
+pub struct Link {
+    store: Caller,
+    queue: DurableAddr<QueueServer>,
+    id: u64,
+    name: String,
+}
+
+impl Link {
+    /// `None` if no task can have this name.
+    #[must_use]
+    pub fn new(store: &Caller, task: &str, worker: &str) -> Option<Self> {
+        let queue = queue::address(store, &[TASK_PREFIX, task].concat());
+        queue.key().filter(|_| !task.is_empty() && !task.contains('/'))?;
+        Some(Self {
+            store: store.clone(),
+            queue,
+            id: host::random(),
+            name: shortened(worker, WORKER_NAME_BYTES_MAX),
+        })
+    }
+
+    /// The store that it calls.
+    #[must_use]
+    pub fn store(&self) -> &Caller {
+        &self.store
+    }
+
+    /// Passes on what the queue sends between two polls, until `stopped` or the end of the node or client. Then it drops the guard.
+    pub fn listen(
+        &self,
+        receive: impl Fn(News) + Send + 'static,
+        stopped: impl Future<Output = ()> + Send + 'static,
+        guard: StopGuard,
+    ) -> Result<(), genserver::StartError> {
+        Listener::start(self.store.system(), self.id, Box::new(receive), Box::pin(stopped), guard)
+    }
+
+    /// Shows that the worker lives.
+    pub async fn poll(&self, load: Load) -> Result<News, Error> {
+        let poll =
+            Poll { worker: self.id, node: self.store.system().node().clone(), name: self.name.clone(), load };
+        self.queue.call(poll).timeout(POLL_TIMEOUT).await?
+    }
+
+    /// Asks for the input. A repetition has the same random `claim`.
+    pub async fn begin(&self, offer: &Offer, claim: u64, seat: Option<&Seat>) -> Result<Permission, Error> {
+        let trial = seat.map(|seat| seat.trial(self.id));
+        Ok(self
+            .run(offer)
+            .call(BeginTask { offer: offer.clone(), claim, worker: self.name.clone(), trial })
+            .await?)
+    }
+
+    /// Reports on a running attempt, and asks whether to go on.
+    pub async fn update(
+        &self,
+        offer: &Offer,
+        assignment: &Assignment,
+        update: Update,
+    ) -> Result<Demand, Error> {
+        let update = UpdateTask { offer: offer.clone(), idempotency_key: assignment.idempotency_key, update };
+        Ok(self.run(offer).call(update).await?)
+    }
+
+    /// Reports that no code runs under this offer any more. Without an outcome, another worker gets the task.
+    pub async fn finish(
+        &self,
+        offer: &Offer,
+        outcome: Option<&(Assignment, Result<Payload, Failure>)>,
+    ) -> Result<(), Error> {
+        let outcome = match outcome {
+            Some((assignment, Ok(value))) => {
+                TaskOutcome::Succeeded(assignment.idempotency_key, value.clone())
+            }
+            Some((_, Err(failure))) => TaskOutcome::Failed(failure.clone(), failure.again),
+            None => TaskOutcome::Returned,
+        };
+        Ok(self.run(offer).call(FinishTask { offer: offer.clone(), outcome }).await?)
+    }
+
+    /// The failure is retried, because another build of the worker may read the input.
+    pub fn decode_input<I: Serialize + DeserializeOwned>(
+        &self,
+        assignment: &Assignment,
+    ) -> Result<I, Failure> {
+        let system = self.store.system();
+        let input =
+            assignment.input.check_exact::<I>(system).and_then(|()| assignment.input.decode_in(system));
+        input.map_err(|error| {
+            Failure::new(format_args!("its input is no `{}` for the worker: {error}", type_name::<I>()))
+        })
+    }
+
+    /// A result over the limit is a permanent failure, as for a step.
+    pub fn encode_result<O: Serialize + DeserializeOwned>(&self, result: &O) -> Result<Payload, Failure> {
+        Payload::read_back(result, Form::Readable, self.store.system())
+            .map_err(crate::server::unusable_result)
+    }
+
+    /// As for [`Step::emit`](crate::Step::emit).
+    pub fn encode_progress<T: Serialize + ?Sized>(&self, value: &T) -> Result<Payload, Failure> {
+        let value = self
+            .store
+            .system()
+            .scope(|| Payload::in_form(value, Form::Readable))
+            .map_err(Failure::permanent)?;
+        durable::Value::copy_of(value.as_bytes()).map_err(Failure::permanent)?;
+        Ok(value)
+    }
+
+    fn run(&self, offer: &Offer) -> DurableAddr<Server> {
+        let (kind, key) = offer.run.split_once('/').unwrap_or_default();
+        self.store.kind(kind).key(key)
+    }
+}
+
+/// Two polls in a row may be lost before the queue gives the worker up.
+const POLL_TIMEOUT: Duration = Duration::from_secs(3);

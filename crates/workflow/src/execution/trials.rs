@@ -1,0 +1,138 @@
+//! The line in which [suspects](crate::format::deaths) wait for their trials. A node or worker has one for all its kinds.
+//!
+//! Two power failures make a suspect of every running step. So once the line is slow, each round takes twice as many. A death then
+//! holds none of them back, and they go first in the next process.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use genserver::System;
+use netkernel::host;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use crate::execution::polling::locked;
+use crate::format::deaths::{Suspicion, Trial};
+
+/// An attempt's place in a round of trials. Drop it when the attempt's outcome is committed.
+#[derive(Debug)]
+pub struct Seat {
+    is_alone: bool,
+    round: oneshot::Receiver<()>,
+}
+
+#[derive(Default)]
+struct Line {
+    state: Mutex<State>,
+    arrived: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// By their deaths, and then by their arrival.
+    waiting: BTreeMap<(Reverse<u32>, u64), Suspect>,
+    arrivals: u64,
+    /// A task runs the rounds.
+    is_served: bool,
+}
+
+struct Suspect {
+    window: Duration,
+    since: Instant,
+    seat: oneshot::Sender<Seat>,
+}
+
+impl Seat {
+    /// Waits for a trial. It is cancel safe.
+    pub async fn take(system: &System, Suspicion { deaths, window }: Suspicion) -> Self {
+        let _may_exist = system.set_host(Arc::<Line>::default());
+        let line: Arc<Line> = system.host().expect("it was set above");
+        let (seat, seated) = oneshot::channel();
+        if line.join(deaths, Suspect { window, since: Instant::now(), seat }) {
+            system.tasks("the workflow layer").spawn(async move { line.serve().await });
+        }
+        match seated.await {
+            Ok(seat) => seat,
+            // The runtime is ending.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Waits until the attempt has outlasted its trial, and the next is about to begin. Its run must learn that at once.
+    pub async fn passed(&mut self) {
+        if !self.round.is_terminated() {
+            let _closed = (&mut self.round).await;
+        }
+    }
+
+    pub(crate) fn trial(&self, process: u64) -> Trial {
+        Trial { process, is_alone: self.is_alone }
+    }
+}
+
+impl Line {
+    /// Returns whether the caller must start the rounds.
+    fn join(&self, deaths: u32, suspect: Suspect) -> bool {
+        let state = &mut *locked(&self.state);
+        state.arrivals += 1;
+        state.waiting.insert((Reverse(deaths), state.arrivals), suspect);
+        self.arrived.notify_one();
+        !std::mem::replace(&mut state.is_served, true)
+    }
+
+    async fn serve(&self) {
+        let mut size = 1;
+        while let Some(round) = self.next_round(size) {
+            size = round.len();
+            self.run(round).await;
+        }
+    }
+
+    fn next_round(&self, last_size: usize) -> Option<Vec<Suspect>> {
+        let State { waiting, is_served, .. } = &mut *locked(&self.state);
+        waiting.retain(|_, suspect| !suspect.seat.is_closed());
+        *is_served = !waiting.is_empty();
+        let (most, _) = *waiting.keys().next()?;
+        let is_slow = waiting.values().any(|suspect| suspect.since.elapsed() >= PATIENCE);
+        // With more than half of them, a death would not narrow the search.
+        let half = waiting.range(..=(most, u64::MAX)).count().div_ceil(2);
+        let size = if is_slow { half.min(2 * last_size) } else { 1 };
+        Some(std::iter::from_fn(|| waiting.pop_first()).take(size).map(|(_, suspect)| suspect).collect())
+    }
+
+    async fn run(&self, round: Vec<Suspect>) {
+        let is_alone = round.len() == 1;
+        let window = round.iter().map(|suspect| suspect.window).max().unwrap_or_default();
+        let mut seats = Vec::new();
+        for suspect in round {
+            let (seat, round) = oneshot::channel();
+            let _may_have_left = suspect.seat.send(Seat { is_alone, round });
+            seats.push(seat);
+        }
+        let ended = async {
+            for seat in &mut seats {
+                seat.closed().await;
+            }
+        };
+        let outlasted = async {
+            tokio::time::sleep(window).await;
+            while locked(&self.state).waiting.is_empty() {
+                self.arrived.notified().await;
+            }
+        };
+        host::select! {
+            biased;
+            () = ended => return,
+            () = outlasted => {}
+        }
+        drop(seats);
+        tokio::time::sleep(RECESS).await;
+    }
+}
+
+/// Until a suspect has waited this long, each runs alone.
+const PATIENCE: Duration = Duration::from_secs(300);
+/// Time for the runs to record that their trials have passed, also through a hand-over.
+const RECESS: Duration = Duration::from_secs(2);

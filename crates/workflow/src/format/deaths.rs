@@ -1,0 +1,163 @@
+//! Finds the step or task that ends its process, by an abort or a lack of memory.
+//!
+//! Every attempt in that process dies with it, so a count alone would blame all of them. After two deaths an operation is a *suspect*,
+//! and its attempts are *trials*, which take turns in their process. It is held back if the process dies during a trial that runs alone.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::format::mark::is_default;
+
+/// The processes that have died during the attempts of one operation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Deaths {
+    count: u32,
+    /// The present attempt has not begun before this time.
+    since_ms: u64,
+    /// The last attempt that died has run for at most this long.
+    lifetime_ms: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    attempt: Exposure,
+    /// The builds in which it is held back. With only one, a canary and its predecessor would release it in turn.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    held_in: Vec<String>,
+}
+
+/// What a death would prove about the present attempt.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Exposure {
+    /// It runs beside any others. A suspect has not begun.
+    #[default]
+    Ordinary,
+    Trial(Trial),
+    /// Nothing: its process is stopping, or it has outlasted its trial.
+    Excused,
+}
+
+/// An attempt of a suspect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Trial {
+    pub(crate) process: u64,
+    /// No other trial runs in that process.
+    pub(crate) is_alone: bool,
+}
+
+/// Why an attempt must wait for a trial.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Suspicion {
+    pub(crate) deaths: u32,
+    /// If it is the cause, it has ended its process by then.
+    pub(crate) window: Duration,
+}
+
+impl Deaths {
+    pub(crate) fn suspicion(&self) -> Option<Suspicion> {
+        let window = Duration::from_millis(self.lifetime_ms.saturating_mul(3) / 2).max(WINDOW_MIN);
+        (self.count >= SUSPECT_AFTER).then_some(Suspicion { deaths: self.count, window })
+    }
+
+    /// It must be committed before a trial begins. For any other attempt it only makes the next window shorter.
+    pub(crate) fn begin_attempt(&mut self, trial: Option<Trial>, now_ms: u64) {
+        self.attempt = trial.map_or(Exposure::Ordinary, Exposure::Trial);
+        if self.count > 0 {
+            self.since_ms = now_ms;
+        }
+    }
+
+    pub(crate) fn excuse_attempt(&mut self) {
+        self.attempt = Exposure::Excused;
+    }
+
+    pub(crate) fn end_attempt(&mut self) {
+        self.attempt = Exposure::Ordinary;
+    }
+
+    /// Whether the present attempt may have run in this process.
+    pub(crate) fn may_concern(&self, process: u64) -> bool {
+        !matches!(self.attempt, Exposure::Trial(trial) if trial.process != process)
+    }
+
+    /// The process of the present attempt is gone.
+    pub(crate) fn add(&mut self, build: &str, now_ms: u64) {
+        let attempt = std::mem::take(&mut self.attempt);
+        if attempt == Exposure::Ordinary && self.suspicion().is_some() {
+            return;
+        }
+        if self.count > 0 {
+            self.lifetime_ms = now_ms.saturating_sub(self.since_ms);
+        }
+        self.since_ms = now_ms;
+        if attempt != Exposure::Excused {
+            self.count = self.count.saturating_add(1);
+        }
+        if matches!(attempt, Exposure::Trial(trial) if trial.is_alone) {
+            self.held_in.insert(0, build.to_owned());
+            self.held_in.truncate(BUILDS_MAX);
+        }
+    }
+
+    /// Why this build must not begin the operation.
+    pub(crate) fn hold(&self, name: &str, build: &str) -> Option<String> {
+        self.held_in.iter().any(|held| held == build).then(|| {
+            format!(
+                "`{name}` is held back, because {} processes have died while it ran: it may abort, or run out of memory; fix that, and then deploy the nodes or `retry`",
+                self.count
+            )
+        })
+    }
+
+    /// It stays a suspect, so one more death holds it back again.
+    pub(crate) fn lift_hold(&mut self) {
+        self.held_in.clear();
+    }
+}
+
+/// One crash is ordinary, and must not delay any recovery.
+const SUSPECT_AFTER: u32 = 2;
+const WINDOW_MIN: Duration = Duration::from_secs(5);
+const BUILDS_MAX: usize = 4;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn suspect() -> Deaths {
+        let mut deaths = Deaths::default();
+        deaths.add("a", 100_000);
+        assert_eq!(deaths.suspicion(), None);
+        deaths.add("a", 120_000);
+        assert_eq!(deaths.suspicion(), Some(Suspicion { deaths: 2, window: Duration::from_secs(30) }));
+        deaths
+    }
+
+    #[test]
+    fn only_a_death_during_a_trial_alone_holds_it_back() {
+        for (is_alone, is_excused, count, is_held) in [
+            (None, false, 2, false),
+            (Some(true), true, 2, false),
+            (Some(false), false, 3, false),
+            (Some(true), false, 3, true),
+        ] {
+            let mut deaths = suspect();
+            deaths.begin_attempt(is_alone.map(|is_alone| Trial { process: 7, is_alone }), 130_000);
+            if is_excused {
+                deaths.excuse_attempt();
+            }
+            deaths.add("a", 140_000);
+            assert_eq!((deaths.count, deaths.hold("encode", "a").is_some()), (count, is_held));
+        }
+    }
+
+    #[test]
+    fn each_build_gets_one_further_trial() {
+        let mut deaths = suspect();
+        for build in ["a", "b"] {
+            assert_eq!(deaths.hold("encode", build), None);
+            deaths.begin_attempt(Some(Trial { process: 7, is_alone: true }), 130_000);
+            deaths.add(build, 140_000);
+        }
+        assert!(["a", "b"].iter().all(|build| deaths.hold("encode", build).is_some()));
+    }
+}

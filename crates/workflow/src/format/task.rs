@@ -1,0 +1,260 @@
+//! What a run stores about a task, and the messages between workers, queues and runs.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use genserver::{Request, Wire};
+use netkernel::NodeId;
+use serde::{Deserialize, Serialize};
+
+use crate::format::deaths::{Suspicion, Trial};
+use crate::format::error::Error;
+use crate::format::failure::{Again, Failure};
+use crate::format::journal::Nonce;
+use crate::format::payload::Payload;
+use crate::format::ticket::Ticket;
+
+/// A kind of tasks is the queue with this before its name.
+pub const TASK_PREFIX: &str = "task:";
+
+/// All that a run needs for an attempt of a task while its function is not in memory.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TaskCall {
+    pub(crate) input: Payload,
+    pub(crate) idempotency_key: Nonce,
+    /// As [`Past::is_used`](super::journal::Past::is_used).
+    pub(crate) is_key_used: bool,
+    pub(crate) timeout: Duration,
+    pub(crate) retry: StoredRetry,
+}
+
+/// The fields of a [`Retry`](crate::Retry).
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct StoredRetry {
+    pub(crate) first: Duration,
+    pub(crate) longest: Duration,
+    pub(crate) attempts: u32,
+    pub(crate) pauses: bool,
+}
+
+/// A ticket that a queue has granted to a worker.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Offer {
+    pub(crate) ticket: Ticket,
+    pub(crate) run: String,
+    pub(crate) operation: String,
+}
+
+/// From a worker to a queue. It is the worker's heartbeat, and writes nothing unless it causes a grant.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Poll {
+    /// Random, and new at each start.
+    pub(crate) worker: u64,
+    /// Where it takes [`News`] between two polls.
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    pub(crate) load: Load,
+}
+
+/// What a worker has, and what it can take.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Load {
+    /// Those whose outcomes their runs have not acknowledged.
+    pub tickets: Vec<u64>,
+    /// How many tickets it may hold.
+    pub slots: u32,
+    /// How many of its attempts have ignored a timeout or a cancellation for a while.
+    pub overdue: u32,
+    /// Where it is in its life.
+    pub phase: WorkerPhase,
+}
+
+/// Where a worker is in its life.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WorkerPhase {
+    /// It takes tasks.
+    #[default]
+    Working,
+    /// It only finishes its tasks.
+    Draining,
+    /// It has no task, and polls no more.
+    Stopped,
+}
+
+/// From a queue to a worker.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct News {
+    /// It may have some of them already.
+    pub offers: Vec<Offer>,
+    /// It should ask the runs of these tickets whether to go on.
+    pub doubted: Vec<u64>,
+}
+
+/// From a worker to a run. It may be repeated.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BeginTask {
+    pub(crate) offer: Offer,
+    /// Random. A ticket begins under only one.
+    pub(crate) claim: u64,
+    pub(crate) worker: String,
+    pub(crate) trial: Option<Trial>,
+}
+
+/// A run's answer to a worker that wants to begin.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Permission {
+    /// The run has recorded the attempt.
+    Granted(Assignment),
+    /// The worker must wait for a trial, and ask again.
+    Suspected(Suspicion),
+    /// The ticket is not current. The worker must still finish it.
+    Refused,
+}
+
+/// One attempt of a task.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Assignment {
+    pub(crate) input: Payload,
+    pub(crate) idempotency_key: Nonce,
+    /// As [`Step::attempt`](crate::Step::attempt).
+    pub attempt: u32,
+    /// How long it may take.
+    pub timeout: Duration,
+    /// The number of its first value of progress.
+    pub first_value: u64,
+    /// That of its run.
+    pub trace: Bytes,
+}
+
+/// From a worker to a run, during an attempt. It may be repeated.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UpdateTask {
+    pub(crate) offer: Offer,
+    pub(crate) idempotency_key: Nonce,
+    pub(crate) update: Update,
+}
+
+/// What a worker reports during an attempt.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Update {
+    /// It only asks for the [`Demand`].
+    Nothing,
+    /// A value of progress, with its number.
+    Value(u64, Payload),
+    /// If the worker ends from now on, that is not the task's fault.
+    Excused,
+}
+
+/// Whether a run still needs an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Demand {
+    /// It waits for this attempt.
+    Current,
+    /// It has counted the attempt as lost, but would take its success.
+    Superseded,
+    /// The attempt must stop.
+    Withdrawn,
+}
+
+/// From a worker to a run: no code runs under this ticket any more. It may be repeated.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FinishTask {
+    pub(crate) offer: Offer,
+    pub(crate) outcome: TaskOutcome,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum TaskOutcome {
+    /// With the idempotency key of its attempt.
+    Succeeded(Nonce, Payload),
+    Failed(Failure, Again),
+    /// The worker has not begun it, or has stopped it.
+    Returned,
+}
+
+/// From a queue to a run: no worker has this ticket any more.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct WorkerGone {
+    pub(crate) ticket: u64,
+}
+
+impl Offer {
+    /// Its id in a [`Load`] and in [`News`].
+    #[must_use]
+    pub fn ticket(&self) -> u64 {
+        self.ticket.id
+    }
+
+    /// The run, as `kind/key` of the durable store.
+    #[must_use]
+    pub fn run(&self) -> &str {
+        &self.run
+    }
+
+    /// The name of the operation.
+    #[must_use]
+    pub fn operation(&self) -> &str {
+        &self.operation
+    }
+
+    /// It is empty for a task without a tenant.
+    #[must_use]
+    pub fn tenant(&self) -> &str {
+        &self.ticket.tenant
+    }
+}
+
+impl Assignment {
+    /// As [`Step::idempotency_key`](crate::Step::idempotency_key).
+    #[must_use]
+    pub fn idempotency_key(&self) -> String {
+        super::journal::idempotency_key(self.idempotency_key)
+    }
+}
+
+impl Wire for Poll {
+    const TAG: &'static str = "workflow.poll";
+}
+
+impl Request for Poll {
+    type Reply = Result<News, Error>;
+}
+
+impl Wire for News {
+    const TAG: &'static str = "workflow.news";
+}
+
+impl Wire for BeginTask {
+    const TAG: &'static str = "workflow.begin_task";
+}
+
+impl Request for BeginTask {
+    type Reply = Permission;
+}
+
+impl Wire for UpdateTask {
+    const TAG: &'static str = "workflow.update_task";
+}
+
+impl Request for UpdateTask {
+    type Reply = Demand;
+}
+
+impl Wire for FinishTask {
+    const TAG: &'static str = "workflow.finish_task";
+}
+
+impl Request for FinishTask {
+    type Reply = ();
+}
+
+impl Wire for WorkerGone {
+    const TAG: &'static str = "workflow.worker_gone";
+}
+
+/// A worker polls this often.
+pub const POLL_PERIOD: Duration = Duration::from_secs(2);
+/// The most tickets of one kind that a worker holds. The reply to a poll may repeat all of them.
+pub const SLOTS_MAX: u32 = 512;
+/// Each run stores the names of its workers.
+pub(crate) const WORKER_NAME_BYTES_MAX: usize = 64;

@@ -1,0 +1,144 @@
+//! Steps whose code runs outside the function: on a thread, or on a worker.
+
+use std::sync::Arc;
+
+use genserver::cbor::Form;
+use netkernel::BoxFuture;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Workflow;
+use crate::execution::blocking::{self, BlockingStep};
+use crate::execution::perform::{Options, perform};
+use crate::execution::report::Report;
+use crate::format::error::Error;
+use crate::format::failure::Failure;
+use crate::format::journal::{Id, Sort};
+use crate::format::payload::{Payload, Recorded};
+use crate::format::pending::Pending;
+use crate::format::target::Target;
+use crate::format::task::TaskCall;
+use crate::function::operation::Operation;
+use crate::names::Task;
+use crate::replay::{Begin, Venue};
+
+impl Workflow {
+    /// A [step](Self::step) whose code computes or blocks. It runs on a thread of a [bounded pool](crate::Kind::blocking_steps).
+    ///
+    /// After a timeout or a cancellation, and when the function drops it, [`check`](BlockingStep::check) fails. Until the code has
+    /// returned, the step keeps its permit and is not retried. A run that has given it up begins no operation meanwhile, and does not
+    /// end. A success after the timeout counts.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// # fn loudness(_: &str) -> u32 { 0 }
+    /// async fn measure(wf: Workflow, chunks: Vec<String>) -> Result<u32, Failure> {
+    ///     wf.blocking_step("loudness", move |step| {
+    ///         let mut peak = 0;
+    ///         for chunk in &chunks {
+    ///             step.check()?;
+    ///             peak = peak.max(loudness(chunk));
+    ///         }
+    ///         Ok(peak)
+    ///     })
+    ///     .await
+    /// }
+    /// ```
+    pub fn blocking_step<T>(
+        &self,
+        name: impl Into<String>,
+        work: impl Fn(&BlockingStep) -> Result<T, Failure> + Send + Sync + 'static,
+    ) -> Operation<'_, T>
+    where
+        T: Serialize + DeserializeOwned + Send + 'static,
+    {
+        let work = Arc::new(work);
+        let begin = Begin { venue: Venue::Thread, ..Begin::new(name.into(), Sort::Step) };
+        self.step_from(begin, move |step| {
+            let work = Arc::clone(&work);
+            blocking::run(step, move |step| work(step))
+        })
+    }
+
+    /// A [step](Self::step) whose code runs on a worker, **at least once**. Its input and its result have at most 256 KiB each.
+    ///
+    /// It waits in the queue of its [`Task`], under its [tenant](Operation::tenant) and [priority](Operation::priority). The run takes
+    /// no memory until it has the result. The [timeout](Operation::timeout) counts from when a worker begins.
+    ///
+    /// If the run is cancelled or drops the task, it begins no operation and does not end until the worker has stopped it, or is lost.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use workflow::{Failure, Workflow, names::Task};
+    /// const ENCODE: Task<String, u64> = Task::named("encode");
+    ///
+    /// async fn upload(wf: Workflow, (tenant, file): (String, String)) -> Result<u64, Failure> {
+    ///     wf.task("encode", ENCODE, &file).tenant(&tenant).timeout(Duration::from_secs(3_600)).await
+    /// }
+    /// ```
+    pub fn task<'a, I, O>(&'a self, name: impl Into<String>, task: Task<I, O>, input: &I) -> Operation<'a, O>
+    where
+        I: Serialize + DeserializeOwned,
+        O: DeserializeOwned + 'a,
+    {
+        let name = name.into();
+        let queue = task.queue();
+        let target = Target::input(Some(task.name()), input);
+        let input = Payload::read_back(input, Form::Readable, self.execution.definition.store.system());
+        let start = move |options, chosen: Option<Result<Target, Error>>| -> BoxFuture<'a, _> {
+            Box::pin(async move {
+                let context = || format!("the input of `{name}` cannot be recorded");
+                let target = Some(self.or_pause(chosen.unwrap_or(target), context).await);
+                let begin = Begin { target, ..Begin::new(name.clone(), Sort::Step) };
+                let recorded = self.perform_task(begin, queue, options, input).await;
+                self.read(&name, recorded).await
+            })
+        };
+        Operation::new(&self.execution.polls, Box::new(start))
+    }
+
+    async fn perform_task(
+        &self,
+        begin: Begin,
+        queue: String,
+        mut options: Options,
+        input: Result<Payload, Error>,
+    ) -> Recorded {
+        let execution = &*self.execution;
+        if !std::mem::replace(&mut options.place.queue, queue).is_empty() {
+            let reason = format!(
+                "`{}` waits in the queue of its task: remove its `queue`, and declare the limits with the task",
+                begin.name
+            );
+            return self.pause(reason).await;
+        }
+        let retry = execution.retry_policy(options.retry).stored();
+        let timeout = options.timeout.unwrap_or(execution.definition.step_timeout);
+        let act = |id: &Id, pending: Pending| {
+            let report = match input.clone() {
+                Ok(input) => {
+                    let idempotency_key = id.nonce(execution.nonce);
+                    let call =
+                        TaskCall { input, idempotency_key, is_key_used: id.past.is_used, timeout, retry };
+                    Report::Task(options.place.clone(), Box::new(call))
+                }
+                Err(error) => Report::Done(Err(Failure::refused(format_args!(
+                    "the input of `{}` cannot be sent: {error}",
+                    id.name
+                )))),
+            };
+            let id = id.clone();
+            async move {
+                execution.obey_hold(&id, &pending).await;
+                report
+            }
+        };
+        let begin = Begin {
+            is_cancellable: !options.is_uncancellable,
+            needs_permit: true,
+            venue: Venue::Worker,
+            ..begin
+        };
+        perform(execution, begin, act).await
+    }
+}

@@ -1,0 +1,231 @@
+//! What the queue of a kind of tasks does beyond any other: it takes polls, grants tickets to workers, and reports their loss.
+
+use std::collections::BTreeMap;
+
+use durable::DurableCx;
+use genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo};
+use netkernel::host;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{Claimant, QueueServer, ROWS_AT_ONCE, SHOWN_MAX};
+use crate::format::error::Error;
+use crate::format::journal::{milliseconds, since_1970_ms};
+use crate::format::task::{News, Offer, Poll, WorkerGone};
+use crate::queue::listener::Listener;
+use crate::queue::roster::{Differences, Roster, TICK, TaskSummary};
+use crate::queue::{Recall, WantWorker};
+use crate::server::ResultType;
+
+/// Where the ticket of a task stands.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) enum TaskStage {
+    /// Since this time of the queue's clock. The ticket's own time is that of its first attempt.
+    Waiting(u64),
+    /// To this worker.
+    Granted(u64),
+    Recalled(u64),
+}
+
+/// It is in memory only.
+pub(super) struct Workers {
+    pub(super) roster: Roster,
+    /// What this turn has for each worker.
+    news: BTreeMap<u64, News>,
+    /// When the queue was loaded, or last had a worker.
+    served: Instant,
+    is_ticking: bool,
+}
+
+/// Finds the workers that are silent. Without a tick, it continues with their tickets.
+struct Sweep {
+    is_tick: bool,
+}
+
+impl QueueServer {
+    /// Each worker that has a ticket gets a whole timeout. Otherwise a deploy of the nodes would repeat all tasks.
+    pub(super) async fn load_workers(&mut self, cx: &mut Cx<Self>) {
+        if cx.resource::<ResultType>().is_none() {
+            return;
+        }
+        let mut roster = Roster::default();
+        let mut holders = self.holders.range(..);
+        while let Some((ticket, (holder, _))) = holders.next().await {
+            if let Some(TaskStage::Granted(worker) | TaskStage::Recalled(worker)) = holder.task {
+                roster.hold(worker, ticket);
+            }
+            if let Some(TaskStage::Recalled(_)) = holder.task {
+                roster.recall(ticket);
+            }
+        }
+        drop(holders);
+        let workers = Workers { roster, news: BTreeMap::new(), served: Instant::now(), is_ticking: false };
+        self.workers.insert(workers).keep_ticking(cx);
+    }
+
+    /// A stand-in takes it too.
+    pub(super) fn waiting_task(&mut self, WantWorker(want): WantWorker) -> Claimant {
+        self.arrivals.get_or_insert_default();
+        Claimant { task: Some(TaskStage::Waiting(self.clock.now_ms)), ..want.into() }
+    }
+
+    /// A stand-in takes it too.
+    pub(super) async fn recall<S: GenServer>(&mut self, Recall { ticket, run }: Recall, cx: &mut Cx<S>) {
+        let Some((mut holder, granted_ms)) = self.holders.get(&ticket.id).await else {
+            cx.send_unlimited(&run, WorkerGone { ticket: ticket.id });
+            return self.release(ticket).await;
+        };
+        let Some(TaskStage::Granted(worker)) = holder.task else { return };
+        holder.task = Some(TaskStage::Recalled(worker));
+        self.holders.insert_trusted(ticket.id, (holder, granted_ms)).await;
+        if let Some(workers) = &mut self.workers {
+            workers.roster.recall(ticket.id);
+            workers.news.entry(worker).or_default().doubted.push(ticket.id);
+        }
+    }
+
+    /// Takes a ticket from its worker, and notifies its run.
+    pub(super) async fn revoke<S: GenServer>(
+        &mut self,
+        Claimant { ticket, run, .. }: Claimant,
+        cx: &mut Cx<S>,
+    ) {
+        host::reached("a worker is lost with a ticket");
+        cx.send_unlimited(&run, WorkerGone { ticket: ticket.id });
+        self.release(ticket).await;
+    }
+
+    pub(super) async fn task_summary(&self, cx: &mut Cx<Self>) -> Option<TaskSummary> {
+        let Workers { roster, served, .. } = self.workers.as_ref()?;
+        let now_ms = self.clock.at(since_1970_ms(cx.now()));
+        let oldest = match &self.arrivals {
+            Some(arrivals) => arrivals.range(..).take(1).await.pop(),
+            None => None,
+        };
+        Some(TaskSummary {
+            oldest_ms: oldest.map(|((arrived_ms, _), _)| now_ms.saturating_sub(arrived_ms)),
+            unserved_ms: (!roster.is_served()).then(|| milliseconds(served.elapsed())),
+            ..roster.summary(SHOWN_MAX)
+        })
+    }
+
+    async fn poll(&mut self, poll: Poll, cx: &mut Cx<Self>) -> Result<News, Error> {
+        let workers = self.workers.as_mut().ok_or_else(|| Error::invalid("that queue has no tasks"))?;
+        if cx.is_read_only() {
+            return Err(Error::invalid("the store is restored for reading only"));
+        }
+        let had_free_slot = workers.roster.has_free_slot();
+        let Differences { unlisted, doubted } = workers.roster.poll(poll)?;
+        workers.keep_ticking(cx);
+        if !had_free_slot && workers.roster.has_free_slot() && !self.ready.is_empty() {
+            self.begin_turn(cx);
+            self.dispatch(cx).await;
+        }
+        let mut offers = Vec::new();
+        for ticket in unlisted {
+            offers.extend(self.holders.get(&ticket).await.map(|(holder, _)| offer(holder)));
+        }
+        Ok(News { offers, doubted })
+    }
+
+    async fn sweep(&mut self, Sweep { is_tick }: Sweep, cx: &mut Cx<Self>) {
+        let Some(workers) = &mut self.workers else { return };
+        if is_tick {
+            workers.tick(cx);
+        }
+        let lost = Vec::from_iter(workers.roster.lost_tickets().take(ROWS_AT_ONCE));
+        if lost.is_empty() {
+            return;
+        }
+        self.begin_turn(cx);
+        for ticket in lost {
+            let (holder, _) =
+                self.holders.get(&ticket).await.expect("the roster has only tickets that are held");
+            self.revoke(holder, cx).await;
+        }
+        self.dispatch(cx).await;
+        let _the_next_tick_goes_on = cx.addr().try_cast(Sweep { is_tick: false });
+    }
+}
+
+impl Workers {
+    pub(super) fn grant(&mut self, claimant: &mut Claimant) {
+        let worker = self.roster.assign(claimant.ticket.id);
+        claimant.task = Some(TaskStage::Granted(worker));
+        self.news.entry(worker).or_default().offers.push(offer(claimant.clone()));
+    }
+
+    /// The news leave after the commit. A grant that is rolled back would exceed the limits, and nobody would watch its worker.
+    pub(super) fn send_news(&mut self, cx: &mut Cx<QueueServer>) {
+        let mut messages = Vec::new();
+        for (worker, news) in std::mem::take(&mut self.news) {
+            if let Some(node) = self.roster.node_of(worker) {
+                messages.push((Listener::address(cx.system(), node, worker), news));
+            }
+        }
+        if messages.is_empty() {
+            return;
+        }
+        let committed = cx.committed();
+        cx.spawn(async move {
+            if committed.await {
+                for (listener, news) in messages {
+                    let _its_next_poll_repeats_them = listener.try_cast(news);
+                }
+            }
+        });
+    }
+
+    fn tick(&mut self, cx: &mut Cx<QueueServer>) {
+        if self.roster.is_served() {
+            self.served = Instant::now();
+        }
+        self.roster.tick();
+        self.is_ticking = false;
+        self.keep_ticking(cx);
+    }
+
+    fn keep_ticking(&mut self, cx: &mut Cx<QueueServer>) {
+        if !self.is_ticking && !self.roster.is_empty() && !cx.is_read_only() {
+            self.is_ticking = true;
+            cx.cast_after(TICK, Sweep { is_tick: true });
+        }
+    }
+}
+
+fn offer(Claimant { ticket, run, operation, .. }: Claimant) -> Offer {
+    let run = run.key().map(ToString::to_string).unwrap_or_default();
+    Offer { ticket, run, operation: operation.unwrap_or_default() }
+}
+
+impl HandleCast<WantWorker> for QueueServer {
+    async fn cast(&mut self, want: WantWorker, cx: &mut Cx<Self>) -> Outcome {
+        self.begin_turn(cx);
+        let claimant = self.waiting_task(want);
+        self.want(claimant, cx).await;
+        self.dispatch(cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<Recall> for QueueServer {
+    async fn cast(&mut self, recall: Recall, cx: &mut Cx<Self>) -> Outcome {
+        self.begin_turn(cx);
+        self.recall(recall, cx).await;
+        self.dispatch(cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<Sweep> for QueueServer {
+    async fn cast(&mut self, sweep: Sweep, cx: &mut Cx<Self>) -> Outcome {
+        self.sweep(sweep, cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCall<Poll> for QueueServer {
+    async fn call(&mut self, poll: Poll, reply: ReplyTo<Result<News, Error>>, cx: &mut Cx<Self>) -> Outcome {
+        reply.send(self.poll(poll, cx).await)
+    }
+}
