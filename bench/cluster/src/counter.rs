@@ -6,9 +6,10 @@ use clusterluck::durable::{Durable, DurableCx};
 use clusterluck::genserver::{
     Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire,
 };
-use clusterluck::host;
+use clusterluck::{Client, host};
 use serde::{Deserialize, Serialize};
 
+use crate::load::{self, Until};
 use crate::{Failure, PATIENCE, VALUE_BYTES};
 
 pub const KIND: &str = "counters";
@@ -87,6 +88,13 @@ pub fn call(
 ) -> impl Future<Output = Result<(u64, Vec<Duration>), Failure>> + Send + use<> {
     let call = counters.key(key).call(command).timeout(PATIENCE);
     async { Ok(call.await?) }
+}
+
+/// The log file of a new node grows under its first load, which would take a tenth of a sample.
+pub async fn grow_journals(client: &Client) -> Result<(), Failure> {
+    let counters = client.durable(KIND);
+    let fill = move |_| call(&counters, "large".to_owned(), Command::Fill(256 << 10));
+    load::run(1, Until::Calls(100), fill).await.map(drop)
 }
 
 /// One of `keys` keys.

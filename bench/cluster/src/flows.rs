@@ -8,13 +8,15 @@ use clusterluck::app::App;
 use clusterluck::durable::names::Server;
 use clusterluck::host;
 use clusterluck::workflow::names::{Flow, Queue, Signal};
-use clusterluck::workflow::{Failure, Limits, Workflow};
+use clusterluck::workflow::{Failure, Kind, Limits, Workflow};
 use serde::{Deserialize, Serialize};
 
 use crate::counter::{self, Command, Counter};
 
 /// Takes as many empty steps as its input says.
 pub const STEPS: &str = "steps";
+/// Like [`STEPS`], on the runtime of the store.
+pub const STEPS_ON_ONE_RUNTIME: &str = "plain";
 /// Like [`STEPS`], and then waits for the signal [`RESUME`].
 pub const WAITERS: &str = "waiters";
 pub const RESUME: Signal<()> = Signal::named("resume");
@@ -25,6 +27,7 @@ pub const TICKERS: &str = "tickers";
 /// Like [`STEPS`], and each step needs a permit of [`QUEUE`].
 pub const QUEUED_STEPS: &str = "queued-steps";
 pub const QUEUE: Queue = Queue::named("queue");
+pub const PERMITS: u32 = 100;
 /// Has one step, which a [`Note`] describes.
 pub const NOTES: &str = "notes";
 /// Has one step, which fails unless the file in its input exists.
@@ -50,12 +53,17 @@ pub struct Tick {
 
 /// Their runs are strict, so all guards apply.
 pub fn app() -> App {
+    let on_one_runtime = Kind::new(async |wf: Workflow, count| steps(&wf, count).await);
+    // The latest release has only one runtime.
+    #[cfg(feature = "unreleased")]
+    let on_one_runtime = on_one_runtime.isolate(false);
     App::new()
+        .workflow_with(Flow::named(STEPS_ON_ONE_RUNTIME), on_one_runtime)
         .workflow(Flow::named(STEPS), async |wf: Workflow, count| steps(&wf, count).await)
         .workflow(Flow::named(WAITERS), waiter)
         .workflow(Flow::named(SLEEPERS), sleeper)
         .workflow(Flow::named(TICKERS), ticker)
-        .queue(QUEUE, Limits::new().concurrency(100))
+        .queue(QUEUE, Limits::new().concurrency(PERMITS))
         .workflow(Flow::named(QUEUED_STEPS), queued_steps)
         .workflow(Flow::named(NOTES), note)
         .workflow(Flow::named(FRAGILE), fragile)

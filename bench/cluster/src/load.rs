@@ -123,5 +123,11 @@ pub fn compare(peer: &str, ours: [Figures; 2], theirs: Result<[Figures; 2], Fail
     }
 }
 
+/// It leaves the values sorted.
+pub fn median(values: &mut [f64]) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
 pub const ROUND: Duration = Duration::from_secs(2);
 pub const ROUNDS: usize = 3;

@@ -48,6 +48,8 @@ pub enum Layer {
     Workflows {
         shards: u16,
     },
+    /// The benchmark serves the role `node` itself, in place of [`serve_if_node`].
+    Custom,
     Locks,
     Table,
 }
@@ -139,7 +141,11 @@ impl Nodes {
         self.folder.path().join(ARCHIVE)
     }
 
-    fn cookie(&self) -> PathBuf {
+    pub fn addresses(&self) -> &[String] {
+        &self.addresses
+    }
+
+    pub fn cookie(&self) -> PathBuf {
         self.folder.path().join("cookie")
     }
 
@@ -153,6 +159,7 @@ impl Nodes {
             Layer::ArchivedToS3 => "s3".to_owned(),
             Layer::Accounts => "accounts".to_owned(),
             Layer::Workflows { shards } => format!("workflows {shards}"),
+            Layer::Custom => "custom".to_owned(),
             Layer::Locks => "locks".to_owned(),
             Layer::Table => "table".to_owned(),
         };
@@ -164,7 +171,7 @@ impl Nodes {
     }
 }
 
-fn builder(id: &str, folder: &Path) -> Builder {
+pub fn builder(id: &str, folder: &Path) -> Builder {
     Cluster::builder(id).cookie_file(folder.join("cookie")).data_dir(folder.join(id))
 }
 

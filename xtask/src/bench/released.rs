@@ -27,6 +27,17 @@ pub(super) fn build_speed(root: &Path) -> Result<PathBuf> {
     fs::create_dir_all(&package).with_context(|| format!("creating {}", package.display()))?;
     let sources = ["src", "Cargo.toml", "Cargo.lock"].map(|name| root.join("bench/cluster").join(name));
     cargo::run(Command::new("cp").arg("-Rp").args(sources).arg(&package))?;
-    cargo::run(cargo(&package).args(["build", "--release", "--bin", "speed", "--target-dir", "target"]))?;
+    let manifest = package.join("Cargo.toml");
+    fs::write(&manifest, without_unreleased(&fs::read_to_string(&manifest)?))
+        .with_context(|| format!("writing {}", manifest.display()))?;
+    let mut command = cargo(&package);
+    command.args(["build", "--release", "--no-default-features", "--bin", "speed", "--target-dir", "target"]);
+    cargo::run(&mut command)?;
     Ok(package.join("target/release/speed"))
+}
+
+/// Cargo resolves disabled features too, and rejects one that names a feature which the release lacks.
+fn without_unreleased(manifest: &str) -> String {
+    let lines = manifest.split_inclusive('\n');
+    lines.map(|line| if line.starts_with("unreleased = ") { "unreleased = []\n" } else { line }).collect()
 }

@@ -8,7 +8,8 @@
 //! |---|---|
 //! | `permits-100`, `permits-1` | 64 callers, runs of that many empty steps through one queue |
 //! | `transfer`, `transfers` | one caller and 64, between random accounts of 10,000 |
-//! | `runs` | 64 callers, runs of three empty steps |
+//! | `runs` | 64 callers, runs of three empty steps, on the runtime of the store |
+//! | `runs-default` | the same with the default settings, which isolate steps since 0.1.5. The permits have those too |
 //! | `write`, `writes` | one caller and 64, on 4,096 keys |
 //! | `open-loop` | the p99 of 500 writes a second, which arrive at random and do not wait for each other |
 //! | `maps` | the peak memory of the largest node, with 1,000,000 keys that each have a `Map` of three entries |
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use clusterluck::host;
+use clusterluck_bench_cluster::load::median;
 use clusterluck_bench_cluster::{Failure, nodes};
 
 use crate::sample::{ROWS, Row};
@@ -91,10 +93,4 @@ fn sample_of(program: &Path, row: &Row) -> Result<f64, Failure> {
         return Err(format!("a sample of `{}` has failed in {}", row.name, program.display()).into());
     }
     Ok(String::from_utf8(output.stdout)?.trim().parse()?)
-}
-
-/// It leaves the values sorted.
-fn median(values: &mut [f64]) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }

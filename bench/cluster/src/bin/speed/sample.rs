@@ -24,18 +24,19 @@ pub struct Row {
 enum Work {
     Permits { steps: u32 },
     Transfers { callers: usize },
-    Runs,
+    Runs { kind: &'static str },
     Writes { callers: usize },
     OpenLoop,
     Maps,
 }
 
-pub static ROWS: [Row; 9] = [
+pub static ROWS: [Row; 10] = [
     Row { name: "permits-100", unit: "/s", work: Work::Permits { steps: 100 } },
     Row { name: "permits-1", unit: "/s", work: Work::Permits { steps: 1 } },
     Row { name: "transfer", unit: "/s", work: Work::Transfers { callers: 1 } },
     Row { name: "transfers", unit: "/s", work: Work::Transfers { callers: CALLERS } },
-    Row { name: "runs", unit: "/s", work: Work::Runs },
+    Row { name: "runs", unit: "/s", work: Work::Runs { kind: flows::STEPS_ON_ONE_RUNTIME } },
+    Row { name: "runs-default", unit: "/s", work: Work::Runs { kind: flows::STEPS } },
     Row { name: "write", unit: "/s", work: Work::Writes { callers: 1 } },
     Row { name: "writes", unit: "/s", work: Work::Writes { callers: CALLERS } },
     Row { name: "open-loop", unit: "ms", work: Work::OpenLoop },
@@ -52,7 +53,7 @@ impl Row {
     pub async fn sample(&self) -> Result<f64, Failure> {
         let nodes = Nodes::start(3, Layer::Workflows { shards: 2 })?;
         let client = nodes.client().await?;
-        grow_journals(&client).await?;
+        counter::grow_journals(&client).await?;
         // Replicas and leaders move to their places.
         sleep(Duration::from_secs(3)).await;
         match self.work {
@@ -60,7 +61,7 @@ impl Row {
                 Ok(runs(&client, flows::QUEUED_STEPS, steps).await? * f64::from(steps))
             }
             Work::Transfers { callers } => transfers(&client, callers).await,
-            Work::Runs => runs(&client, flows::STEPS, 3).await,
+            Work::Runs { kind } => runs(&client, kind, 3).await,
             Work::Writes { callers } => {
                 let counters = client.durable(counter::KIND);
                 rate(callers, move |_| counter::call(&counters, random_key(KEYS), Command::Add)).await
@@ -72,13 +73,6 @@ impl Row {
             }
         }
     }
-}
-
-/// The log file of a new node grows under its first load, which would take a tenth of a sample.
-async fn grow_journals(client: &Client) -> Result<(), Failure> {
-    let counters = client.durable(counter::KIND);
-    let fill = move |_| counter::call(&counters, "large".to_owned(), Command::Fill(256 << 10));
-    load::run(1, Until::Calls(100), fill).await.map(drop)
 }
 
 async fn rate<T: Send + 'static, F: Future<Output = Result<T, Failure>> + Send>(

@@ -1,0 +1,69 @@
+//! The cost of workers that wait for tasks, and of tasks that wait for workers.
+
+use std::time::Duration;
+
+use clusterluck_bench_cluster::load::{self, Call, Until};
+use clusterluck_bench_cluster::{Failure, PATIENCE, flows};
+use testkit::{Process, until_ok};
+use tokio::time::sleep;
+
+use crate::program::{EMPTY, TASKS};
+use crate::store::Store;
+use crate::{alternate, print_pairs};
+
+pub async fn idle(workers: usize) -> Result<(), Failure> {
+    println!("idle: workers with three kinds of tasks each, for {QUIET:?} (target: no write)");
+    let mut store = Store::start(0).await?;
+    let cpu = |store: &Store| store.nodes.processes.iter().map(Process::cpu).sum::<Duration>();
+    for count in [0, workers] {
+        store.add_workers(count).await?;
+        let entries_before = store.log_entries()?;
+        let cpu_before = cpu(&store);
+        sleep(QUIET).await;
+        let percent = 100.0 * (cpu(&store) - cpu_before).div_duration_f64(QUIET);
+        let entries = store.log_entries()?.checked_sub(entries_before).ok_or("a leader has changed")?;
+        store.check_workers().await?;
+        println!("  {count} workers: {entries} log entries; all nodes together use {percent:.1} % of a core");
+    }
+    let before = store.log_entries()?;
+    store.runs::<u32, ()>(TASKS).key("control").execute(&1).await?;
+    until_ok(async || match store.log_entries()? > before {
+        true => Ok(()),
+        false => Err("the count of log entries misses writes".into()),
+    })
+    .await
+}
+
+pub async fn memory(samples: usize, backlog: usize) -> Result<(), Failure> {
+    println!("memory: the mean of the nodes, with {backlog} runs that wait in a queue (target: ≤ 1 ×)");
+    let kinds = [TASKS, flows::QUEUED_STEPS];
+    let pairs = alternate(samples, kinds, async |kind| resident_mb(kind, backlog).await).await?;
+    print_pairs(["tasks", "steps"], "MiB", &pairs);
+    Ok(())
+}
+
+/// Tasks wait because there is no worker, and steps because their queue is paused.
+async fn resident_mb(kind: &str, backlog: usize) -> Result<f64, Failure> {
+    let store = Store::start(0).await?;
+    let steps = store.client.durable_store().get(flows::QUEUE);
+    steps.pause().await?;
+    let queue = if kind == TASKS { store.client.durable_store().get(EMPTY) } else { steps };
+    let runs = store.runs::<u32, ()>(kind);
+    let start = move |call: Call| {
+        let start = runs.key(call.number.to_string()).start(&1).timeout(PATIENCE);
+        async { Ok(start.await?) }
+    };
+    load::run(FILLERS, Until::Calls(backlog), start).await?;
+    until_ok(async || match queue.describe().await?.waiting {
+        waiting if waiting == backlog as u64 => Ok(()),
+        waiting => Err(Failure::from(format!("{waiting} wait, expected {backlog}"))),
+    })
+    .await?;
+    sleep(QUIET).await;
+    let nodes = &store.nodes.processes;
+    Ok(nodes.iter().map(Process::resident_mb).sum::<u64>() as f64 / nodes.len() as f64)
+}
+
+/// It has several polls of each worker and two checkpoints. Idle threads end after ten seconds.
+const QUIET: Duration = Duration::from_secs(12);
+const FILLERS: usize = 512;
