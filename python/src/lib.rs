@@ -14,6 +14,7 @@
 //! | `store` | calls to durable servers; registers, collections, indexes and streams from outside |
 //! | `transactions` | transactions over them |
 //! | `workflows` | the runs of workflows that Rust nodes execute |
+//! | `worker` | a worker for their tasks |
 //! | `tables` | tables of values in JSON |
 //! | `environment` | the values of environment variables |
 //! | `logs` | a node's log, for `logging` |
@@ -41,6 +42,7 @@ mod store;
 mod tables;
 mod transactions;
 mod watching;
+mod worker;
 mod workflows;
 
 use pyo3::prelude::*;
@@ -92,6 +94,9 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<tables::Table>()?;
     module.add_class::<tables::Pages>()?;
     module.add_class::<watching::Watcher>()?;
+    module.add_class::<worker::Attempt>()?;
+    module.add_class::<worker::Signals>()?;
+    module.add_class::<worker::Worker>()?;
     module.add_class::<workflows::Runs>()?;
     module.add_class::<operating::Queue>()?;
     module.add_function(wrap_pyfunction!(environment::variable, module)?)?;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use clusterluck::host;
 use clusterluck::netkernel::input::time::{YEAR_10000, since_1970};
 use clusterluck::workflow::{
-    Action, Filter, Limits, QueueHandle, QueueSummary, Rate, Resume, Selection, Status,
+    Action, Filter, Limits, QueueHandle, QueueSummary, Rate, Resume, Selection, Status, TaskSummary,
 };
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
@@ -168,6 +168,28 @@ fn summary(queue: &QueueSummary) -> String {
         "waiting": queue.waiting,
         "granted": queue.granted,
         "tenants": serde_json::Value::from_iter(tenants),
+        "tasks": queue.tasks.as_ref().map(task_summary),
     });
     summary.to_string()
+}
+
+fn task_summary(tasks: &TaskSummary) -> serde_json::Value {
+    let workers = tasks.workers.iter().map(|worker| {
+        json!({
+            "name": worker.name,
+            "slots": worker.slots,
+            "running": worker.running,
+            "overdue": worker.overdue,
+            "is_draining": worker.is_draining,
+            "silent": time(worker.silent_ms),
+        })
+    });
+    json!({
+        "worker_count": tasks.worker_count,
+        "slots": tasks.slots,
+        "overdue": tasks.overdue,
+        "oldest": tasks.oldest_ms.map(time),
+        "unserved": tasks.unserved_ms.map(time),
+        "workers": Vec::from_iter(workers),
+    })
 }

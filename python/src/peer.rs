@@ -85,6 +85,14 @@ impl Peer {
         Self::start_on(py, 1, async { Ok(Sender::Client(builder.connect().await.map_err(failed)?)) })
     }
 
+    /// Connects a client from the environment variables of a worker.
+    #[staticmethod]
+    fn connect_from(py: Python<'_>, variables: Vec<(OsString, OsString)>, within: f64) -> PyResult<Self> {
+        let builder = clusterluck::client::Builder::from_vars(variables).map_err(failed)?;
+        let builder = builder.within(seconds(within)?);
+        Self::start_on(py, 1, async { Ok(Sender::Client(builder.connect().await.map_err(failed)?)) })
+    }
+
     /// Starts a node. `within`: how long it may take to meet another, if that is to be waited for. `store`: the founder, shards
     /// and replication factor of the durable store, if the node opens it.
     #[staticmethod]
@@ -374,6 +382,11 @@ impl Drop for Peer {
 }
 
 impl Shared {
+    /// Has [`Peer::work`] return the lines of the log, as it does for a node.
+    pub(crate) fn forward_log(&self) {
+        logs::take(&self.queue);
+    }
+
     pub(crate) fn begin(
         self: &Arc<Self>,
         number: u64,

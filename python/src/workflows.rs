@@ -269,7 +269,7 @@ async fn result(run: Run<Value, Value>, input: Option<Value>, timeout: Duration)
     Ok(ended?.to_string())
 }
 
-fn value(text: &str) -> PyResult<Value> {
+pub(crate) fn value(text: &str) -> PyResult<Value> {
     text.parse::<Value>().map_err(|error| PyValueError::new_err(error.to_string()))
 }
 
@@ -311,6 +311,7 @@ fn summary(run: &Summary) -> serde_json::Value {
         "warning": run.warning.as_ref().map(|warning| &warning.text),
         "is_acceptable": run.is_acceptable,
         "queue": run.queue,
+        "stopping": run.stopping,
         "schedule": run.timetable.as_ref().map(schedule),
     })
 }
@@ -341,6 +342,7 @@ fn pending(operation: &Pending) -> serde_json::Value {
         "build": operation.build(),
         "lost_attempts": operation.lost_attempts(),
         "queue": operation.queue(),
+        "worker": operation.worker(),
     })
 }
 

@@ -9,6 +9,7 @@
 //! - `foreign <cookie> <address> <node> <calls>`: the same, where `echo` is written in Python.
 //! - `store <cookie> <folder>`: as `node`, with the durable kind `counters`, the workflows `orders` and `prints`, the queue
 //!   `printer` and the register `flags/rust`.
+//! - `tasks <cookie> <folder>`: as `node`, with the workflows `chores` and `bills`, whose tasks need a worker.
 //! - `member <cookie> <address>`: a member without replicas. It calls the durable `counters` there, which are written in Python,
 //!   until one of them publishes to its group. Then it follows that key's log.
 #![expect(deprecated, reason = "the released ways to declare a service stay tested")]
@@ -18,13 +19,14 @@ use std::error::Error;
 use std::io::Read;
 use std::time::{Duration, Instant};
 
-use clusterluck::durable::Log;
+use clusterluck::app::App;
+use clusterluck::durable::{Log, Value};
 use clusterluck::genserver::trace::{self, TraceContext};
 use clusterluck::genserver::{Foreign, FromJson, InJson};
 use clusterluck::netkernel::trace::Trace;
 use clusterluck::prelude::*;
 use clusterluck::table::Json;
-use clusterluck::workflow::names::Queue;
+use clusterluck::workflow::names::{Flow, Queue, Task};
 use clusterluck::workflow::{Failure, Kind, Limits, Overlap, Retry, Workflow, Workflows};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -145,6 +147,32 @@ async fn order(wf: Workflow, order: Order) -> Result<(Order, String), Failure> {
     Ok((order, carrier.ok_or("no carrier took it")?))
 }
 
+const CHORE: Task<Value, Value> = Task::named("chore");
+const BILL: Task<Bill, Bill> = Task::named("bill");
+
+#[derive(Serialize, Deserialize)]
+struct Bill {
+    price: rust_decimal::Decimal,
+    serial: u128,
+    seal: Vec<u8>,
+    lines: std::collections::BTreeMap<u32, f64>,
+}
+
+/// One task of any type, with two attempts.
+async fn chore(wf: Workflow, (input, timeout_ms): (Value, u64)) -> Result<Value, Failure> {
+    let pause = Duration::from_millis(10);
+    let retry = Retry::default().backoff(pause, pause).fail_after(2);
+    wf.task("sweep", CHORE, &input)
+        .tenant("acme")
+        .timeout(Duration::from_millis(timeout_ms))
+        .retry(retry)
+        .await
+}
+
+async fn bill(wf: Workflow, bill: Bill) -> Result<Bill, Failure> {
+    wf.task("bill", BILL, &bill).retry(Retry::default().fail_after(1)).await
+}
+
 /// A member of a group. It passes on the last text that was published.
 struct Listener(watch::Sender<String>);
 
@@ -209,6 +237,13 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
             println!("{}", node.address());
             tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new())).await??;
         }
+        ["tasks", cookie, folder] => {
+            let app = App::new().shards(1).task(CHORE, Limits::new()).task(BILL, Limits::new());
+            let app = app.workflow(Flow::named("chores"), chore).workflow(Flow::named("bills"), bill);
+            let node = app.start(Cluster::builder("ash").cookie_file(cookie).data_dir(folder)).await?;
+            println!("{}", node.address());
+            tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new())).await??;
+        }
         ["member", cookie, address] => {
             let node = Cluster::builder("ash").cookie_file(cookie).weight(0).meet(address);
             let (node, (sender, heard)) = (node.start_joined(PATIENCE).await?, watch::channel(String::new()));
@@ -224,7 +259,8 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         }
         _ => {
             return Err(
-                "expected `node`, `typed`, `waiting`, `foreign`, `traced`, `store` or `member`".into()
+                "expected `node`, `typed`, `waiting`, `foreign`, `traced`, `store`, `tasks` or `member`"
+                    .into(),
             );
         }
     }

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import inspect
 import threading
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any
 
 from clusterluck import _context
@@ -37,7 +37,8 @@ class Coroutines:
         if not inspect.iscoroutine(returned):
             return returned
         assert this_thread.threads is not None
-        return this_thread.threads.wait(self._run, returned)
+        work = _context.work.get()
+        return this_thread.threads.wait(self.run, returned, lambda: work is not None and work.is_abandoned)
 
     def close(self) -> None:
         """Cancels the handlers that still wait, and ends the thread."""
@@ -46,8 +47,9 @@ class Coroutines:
             if self._own_loop is not None and not was_closed:
                 self._own_loop.call_soon_threadsafe(self._own_loop.stop)
 
-    def _run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        work, has_ended = _context.work.get(), threading.Event()
+    def run(self, coroutine: Coroutine[Any, Any, Any], is_abandoned: Callable[[], bool]) -> Any:
+        """Blocks until the coroutine has ended. It is cancelled once it is abandoned."""
+        has_ended = threading.Event()
         tasks: list[asyncio.Task[Any]] = []
 
         def start() -> None:
@@ -64,7 +66,7 @@ class Coroutines:
         while not has_ended.wait(POLL):
             if loop.is_closed():
                 raise NodeClosed if self._is_closed else Error("the handler's event loop was closed")
-            is_unwanted = (self._is_closed and loop is not self._own_loop) or (work is not None and work.is_abandoned)
+            is_unwanted = (self._is_closed and loop is not self._own_loop) or is_abandoned()
             if is_unwanted and not is_cancelled:
                 is_cancelled = True
                 loop.call_soon_threadsafe(lambda: tasks[0].cancel())

@@ -22,7 +22,7 @@ class UnderWay:
 
 @final
 class Work:
-    verb: Literal["call", "cast", "begin", "save", "rest", "merge", "turn", "check", "log"]
+    verb: Literal["call", "cast", "begin", "save", "rest", "merge", "turn", "check", "task", "log"]
     server: int
     name: str
     key: str
@@ -45,6 +45,8 @@ class Peer:
     bell: int
     @staticmethod
     def connect(seeds: list[str], settings: dict[str, str], within: float) -> Peer: ...
+    @staticmethod
+    def connect_from(variables: list[tuple[str, str]], within: float) -> Peer: ...
     @staticmethod
     def start(
         id: str,
@@ -134,6 +136,31 @@ class Queue:
     def set_paused(self, is_paused: bool) -> Job: ...
     def set_limits(self, tenant: str | None, own: _Limit, per_tenant: _Limit) -> Job: ...
     def reset_limits(self, tenant: str | None) -> Job: ...
+
+@final
+class Worker:
+    def __new__(cls, peer: Peer, kinds: list[tuple[str, int]], name: str | None) -> Worker: ...
+    def next(self) -> tuple[Attempt, Work] | None: ...
+    def drain(self, within: float | None) -> int: ...
+    def drain_at(self, signals: Signals) -> int: ...
+
+@final
+class Signals:
+    def __new__(cls, numbers: list[int]) -> Signals: ...
+    def fileno(self) -> int: ...
+
+@final
+class Attempt:
+    idempotency_key: str
+    number: int
+    run: str
+    operation: str
+    tenant: str
+    timeout: float
+    def stop_reason(self) -> str | None: ...
+    def emit(self, json: str) -> str | None: ...
+    def succeed(self, json: str) -> None: ...
+    def fail(self, message: str, sort: Literal["transient", "permanent", "refused"], retry_after: float | None) -> None: ...
 
 @final
 class Memory:

@@ -78,6 +78,36 @@ class TenantSummary:
 
 
 @dataclass(frozen=True)
+class WorkerSummary:
+    """One worker of a kind of tasks."""
+
+    name: str
+    slots: int
+    running: int
+    overdue: int
+    is_draining: bool
+    silent: float
+    """About how many seconds ago it last polled."""
+
+
+@dataclass(frozen=True)
+class TaskSummary:
+    """The workers and the backlog of a kind of tasks."""
+
+    worker_count: int
+    slots: int
+    """How many tasks the workers can run at once, without the draining ones."""
+    overdue: int
+    """How many attempts have ignored a timeout or a cancellation for a minute."""
+    oldest: float | None
+    """For how many seconds the oldest waiting attempt has waited."""
+    unserved: float | None
+    """For at least this many seconds no worker has offered to take a task. `None` while one does."""
+    workers: list[WorkerSummary]
+    """Up to 100 of them."""
+
+
+@dataclass(frozen=True)
 class QueueSummary:
     """The state of a queue."""
 
@@ -93,6 +123,8 @@ class QueueSummary:
     """All permits so far."""
     tenants: dict[str, TenantSummary]
     """The first 100 by name that hold a permit, wait for one, or have their own limits."""
+    tasks: TaskSummary | None = None
+    """For the queue `task:<name>`."""
 
 
 def since_1970(time: Time | None) -> float | None:

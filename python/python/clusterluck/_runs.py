@@ -45,6 +45,8 @@ class PendingOperation:
     """Those that were interrupted by the loss of their node. They may have run, and are not among the `failures`."""
     queue: str | None = None
     """The queue for whose permit it waits."""
+    worker: str | None = None
+    """The name of the worker that runs its task."""
 
 
 @dataclass(frozen=True)
@@ -102,6 +104,8 @@ class RunSummary:
     queue: str | None = None
     """The queue for whose permit the whole run waits."""
     schedule: ScheduleSummary | None = None
+    stopping: int = 0
+    """How many tasks and blocking steps it has given up that still run. It begins no operation meanwhile."""
 
 
 @dataclass(frozen=True)

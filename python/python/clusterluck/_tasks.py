@@ -1,0 +1,152 @@
+"""The function of a task, its arguments and its failures."""
+
+import asyncio
+import inspect
+from collections.abc import Callable
+from typing import Any, Literal, get_type_hints
+
+from clusterluck import _context, _native, _values
+from clusterluck._coroutines import Coroutines
+from clusterluck._logging import log
+
+RETRY_AFTER_MAX = 365 * 86_400
+"""In seconds. A longer delay is probably a time since 1970."""
+
+
+class Failure(Exception):
+    """Fails an attempt with this text. It is retried by the step's policy, as after any other exception.
+
+    With `retry_after`, it is retried after that many seconds, and the attempt does not count towards pausing the run.
+    """
+
+    def __init__(self, message: str, *, retry_after: float | None = None) -> None:
+        if retry_after is not None and not 0 <= retry_after <= RETRY_AFTER_MAX:
+            raise ValueError(f"`retry_after` is {retry_after}: give a delay in seconds, of at most a year")
+        super().__init__(message)
+        self._retry_after = retry_after
+        self._sort: Literal["transient", "permanent", "refused"] = "transient"
+
+    @classmethod
+    def permanent(cls, message: str) -> "Failure":
+        """A failure that is not retried. The workflow gets it at once."""
+        failure = cls(message)
+        failure._sort = "permanent"
+        return failure
+
+    @classmethod
+    def refused(cls, message: str) -> "Failure":
+        """A permanent failure that has certainly had no effect. A resumed run uses a new idempotency key."""
+        failure = cls(message)
+        failure._sort = "refused"
+        return failure
+
+
+class Stopped(BaseException):
+    """The attempt has timed out, its run has given it up, or its worker is interrupted.
+
+    Like `asyncio.CancelledError`, it passes through `except Exception`.
+    """
+
+
+class Task:
+    """One attempt of a task. Any thread may use it."""
+
+    def __init__(self, attempt: _native.Attempt) -> None:
+        self._attempt = attempt
+        self.idempotency_key = attempt.idempotency_key
+        """The same for all attempts of this task, on any worker."""
+        self.attempt = attempt.number
+        """Its number, from 1. An attempt that was lost with its worker does not count."""
+        self.run = attempt.run
+        """The run that waits for it, as `kind/key`."""
+        self.operation = attempt.operation
+        """The name of its operation in that run."""
+        self.tenant = attempt.tenant
+        """Its tenant, or the empty string."""
+        self.timeout = attempt.timeout
+        """How many seconds it may take."""
+
+    def check(self) -> None:
+        """Raises `Stopped` if the attempt must stop. Call it often, because nothing else can end a thread."""
+        if (reason := self._attempt.stop_reason()) is not None:
+            raise Stopped(reason)
+
+    def emit(self, value: object) -> None:
+        """Appends a value to the run's progress. It blocks only while 64 values are on their way.
+
+        Raises `Stopped` as `check` does, and a permanent `Failure` if the value has no JSON form or is over 256 KiB.
+        """
+        self.check()
+        try:
+            reason = self._attempt.emit(_values.dump(value))
+        except (TypeError, ValueError) as error:
+            reason = str(error)
+        if reason is not None:
+            self.check()
+            raise Failure.permanent(f"its progress cannot be recorded: {reason}")
+
+    async def emit_async(self, value: object) -> None:
+        """Like `emit`, without blocking the event loop."""
+        await asyncio.to_thread(self.emit, value)
+
+
+class Function:
+    """The code of one kind of tasks. Raises `TypeError` for a signature that no task could fit."""
+
+    def __init__(self, name: str, function: Callable[..., Any]) -> None:
+        parameters = list(inspect.signature(function).parameters.values())
+        hints = get_type_hints(function)
+        types = [hints.get(parameter.name, Any) for parameter in parameters]
+        is_positional = all(each.kind in (each.POSITIONAL_ONLY, each.POSITIONAL_OR_KEYWORD) for each in parameters)
+        if not is_positional or not types or types[0] is Task or types[1:] not in ([], [Task], [Any]):
+            raise TypeError(f"the function of `{name}` must take its input, and then optionally a `Task`")
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"the function of `{name}` is a generator: report progress with `Task.emit`")
+        self._function = function
+        self._takes_task = len(types) == 2
+        self._input = types[0]
+        self._result = hints.get("return", Any)
+        _values.check(self._input, f"the input of `{name}`")
+        _values.check(self._result, f"the result of `{name}`")
+
+    def execute(self, attempt: _native.Attempt, work: _native.Work, coroutines: Coroutines) -> None:
+        """Runs an attempt in this thread, and reports its outcome."""
+        assert work.text is not None
+        _context.work.set(work)  # its calls continue the run's trace
+        task = Task(attempt)
+        try:
+            task.check()
+            value = self._read(work.text)
+            result = self._function(value, task) if self._takes_task else self._function(value)
+            if inspect.iscoroutine(result):
+                result = coroutines.run(result, lambda: attempt.stop_reason() is not None)
+            self._succeed(attempt, result)
+        except Failure as failure:
+            attempt.fail(_text(failure), failure._sort, failure._retry_after)
+            log.warning("the task `%s` of %s has failed: %s", task.operation, task.run, _text(failure))
+        except BaseException as error:
+            stop_reason = attempt.stop_reason()
+            attempt.fail(stop_reason or f"{type(error).__name__}: {_text(error)}", "transient", None)
+            if stop_reason is None:
+                log.exception("the task `%s` of %s has raised an exception", task.operation, task.run)
+
+    def _read(self, text: str) -> Any:
+        try:
+            return _values.load(text, self._input)
+        except ValueError as error:
+            # It is retried, because a deploy of the workers may fix it.
+            raise Failure(f"its input does not fit the worker's function: {error}") from None
+
+    def _succeed(self, attempt: _native.Attempt, result: object) -> None:
+        try:
+            attempt.succeed(_values.dump_as(result, self._result))
+        except (TypeError, ValueError, RecursionError) as error:
+            raise Failure.permanent(f"its result cannot be recorded: {error}") from None
+
+
+def _text(error: BaseException) -> str:
+    """A file's name may have lone surrogates, which are not UTF-8."""
+    try:
+        return str(error).encode(errors="backslashreplace").decode()
+    except Exception:
+        return "its message cannot be printed"
