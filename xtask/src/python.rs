@@ -23,7 +23,7 @@ pub(crate) fn run(root: &Path) -> Result<Outcome> {
     cargo::run(Command::new("cp").current_dir(root).args(["-R", "python/python/clusterluck"]).arg(&package))?;
     let extension = root.join(format!("target/debug/{DLL_PREFIX}_native{DLL_SUFFIX}"));
     fs::copy(extension, package.join("_native.abi3.so")).context("installing the extension")?;
-    cargo::run(&mut module(root, "mypy python tests"))?;
+    cargo::run(&mut module(root, "mypy python tests ../examples/video/transcriber.py"))?;
     cargo::run(&mut module(root, "pytest"))?;
     Ok(Outcome::Passed)
 }
