@@ -53,6 +53,25 @@ services:
       CLUSTERLUCK_ID: cedar
       CLUSTERLUCK_ADVERTISE: cedar:7022
     volumes: ["cedar:/data", "archive:/archive"]
+  # It runs the tasks of workflows, and starts only when a command names it.
+  worker:
+    profiles:
+      - workers
+    # Its own image, so that nodes and workers are deployed apart.
+    build:
+      context: .
+      additional_contexts:
+        checkout: ../clusterluck
+    command: app worker
+    init: true
+    restart: unless-stopped
+    # Longer than the timeout of the longest task. A worker exits as soon as its tasks have ended.
+    stop_grace_period: 65m
+    # For all its slots. It keeps one bad input from taking the memory of the nodes.
+    mem_limit: 2g
+    environment:
+      CLUSTERLUCK_COOKIE: ${CLUSTERLUCK_COOKIE:?set it to 64 hexadecimal digits}
+      CLUSTERLUCK_MEET: ash:7022,birch:7022,cedar:7022
 
 volumes:
   ash:

@@ -89,7 +89,10 @@ fn deployment(root: &Path) -> Result<Outcome> {
     let python = |program: &str| root.join("target/python/bin").join(program);
     let checks = [
         (python("check-jsonschema"), "--builtin-schema vendor.compose-spec compose.yaml app/compose.yaml"),
-        (python("kubernetes-validate"), "--strict kubernetes.yaml app/kubernetes.yaml"),
+        (
+            python("kubernetes-validate"),
+            "--strict kubernetes.yaml app/kubernetes.yaml app/workers.yaml app/autoscaler.yaml",
+        ),
         ("promtool".into(), "check rules alerts.yaml"),
         ("promtool".into(), "test rules alerts.test.yaml"),
     ];
