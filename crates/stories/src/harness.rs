@@ -10,9 +10,9 @@ use clusterluck::sim::{self, Fault, Faults, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, Client, client};
 
 use crate::health::{check_due_items, check_healing, check_rebuilds, unhealthy};
-use crate::{archive, bank, collections, operations, transactions, upkeep, workflows};
+use crate::{archive, bank, collections, operations, transactions, upkeep, workers, workflows};
 
-pub const STORIES: [Story; 9] = [
+pub const STORIES: [Story; 10] = [
     archive::STORY,
     bank::STORY,
     bank::FACTOR,
@@ -21,6 +21,7 @@ pub const STORIES: [Story; 9] = [
     operations::STORY,
     transactions::STORY,
     upkeep::STORY,
+    workers::STORY,
     workflows::STORY,
 ];
 

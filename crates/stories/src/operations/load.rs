@@ -9,6 +9,7 @@ use clusterluck::workflow::{Action, Error, Filter, Limits, Resume, Run, Status};
 
 use super::check::{Job, Observed, PERMITS_MAX, Standing};
 use super::service::{INVOICE, JOBS, LEDGER, LedgerMethods, RUNS, SCHEDULE, SCHEDULED, SHIPMENTS, STEPS};
+use crate::holds::retry_held_runs;
 
 /// What the machines of one simulated run share.
 #[derive(Clone)]
@@ -163,6 +164,9 @@ impl Load {
             let run = store.get(JOBS).key(&key);
             while self.world.elapsed() < deadline && tokio::time::timeout(SECOND, run.result()).await.is_err()
             {
+                for kind in [JOBS.name(), SHIPMENTS.name()] {
+                    retry_held_runs(store, kind).await?;
+                }
                 self.repeat_invoices(store).await;
             }
             let summary = run.describe().await?;

@@ -13,6 +13,7 @@ use clusterluck::workflow::{Error, KIND_PREFIX, Run, Sort, Status, Workflows};
 use super::account::{ACCOUNT_COUNT, ACCOUNTS, Effect, Post, account};
 use super::check::{Ask, Piece, Report, Runs, Seen};
 use super::order::{ADDED, ORDERS, Order, PARCELS, REMOVED, TICK, Tick, fact_of, orders};
+use crate::holds::retry_held_runs;
 
 /// What the machines of one simulated run share.
 #[derive(Clone)]
@@ -128,7 +129,9 @@ impl Load {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         for key in &keys {
             let run = orders(&caller).key(key);
-            let seen = match tokio::time::timeout_at(deadline, Self::result_after_the_rollback(&run)).await {
+            let seen = match tokio::time::timeout_at(deadline, Self::result_after_the_rollback(&run, &caller))
+                .await
+            {
                 Ok(result) => ending(result),
                 Err(_) => {
                     self.world.always(
@@ -162,10 +165,13 @@ impl Load {
     }
 
     /// An operator accepts the pauses that the guide predicts for the rollback, and no others.
-    async fn result_after_the_rollback(run: &Run<Order, Report>) -> Result<Report, Error> {
+    async fn result_after_the_rollback(run: &Run<Order, Report>, caller: &Caller) -> Result<Report, Error> {
         loop {
             if let Ok(result) = tokio::time::timeout(5 * SECOND, run.result()).await {
                 return result;
+            }
+            for kind in [ORDERS, PARCELS] {
+                retry_held_runs(caller, kind).await?;
             }
             let reason = run.describe().await?.reason.unwrap_or_default();
             if follows_from_the_rollback(&reason, run).await? {
@@ -257,6 +263,7 @@ async fn tell(run: &Run<Order, Report>, caller: &Caller) -> Result<String, Error
 
 /// A child that was cancelled may outlast its parent.
 async fn await_children(caller: &Caller) -> sim::Result {
+    retry_held_runs(caller, PARCELS).await?;
     let parcels = Workflows::<(), u64>::new(caller, PARCELS);
     for status in [Status::Paused, Status::Retrying, Status::Waiting, Status::Running] {
         for (_, key) in parcels.list(status).take(usize::MAX).await? {
