@@ -104,7 +104,8 @@ impl Attempt {
 
     /// Appends a value to the run's [progress](workflow::Run::progress). It is stored before the task's result.
     ///
-    /// It waits only while 64 values are on their way, as during an outage of the nodes.
+    /// It waits only while 64 values are on their way, as during an outage of the nodes. The values of an attempt that counts as lost are
+    /// discarded, even if its result is still taken.
     ///
     /// # Errors
     ///

@@ -8,7 +8,8 @@ use std::time::Duration;
 use netkernel::host;
 use tokio::sync::{Notify, oneshot};
 use workflow::__worker::{
-    Assignment, Demand, Emitted, Emitter, Link, Offer, POLL_PERIOD, Permission, Seat, Update, locked,
+    Assignment, Demand, Emitted, Emitter, Link, Offer, POLL_PERIOD, Permission, STOPS_WITHIN, Seat, Update,
+    locked,
 };
 use workflow::Error;
 
@@ -271,7 +272,7 @@ impl Status {
 
     pub(crate) fn is_overdue(&self) -> bool {
         let Stage::Running(attempt) = &locked(&self.state).stage else { return false };
-        attempt.stop_request().is_some_and(|(_, since)| since.elapsed() >= OVERDUE_AFTER)
+        attempt.stop_request().is_some_and(|(_, since)| since.elapsed() >= STOPS_WITHIN)
     }
 
     fn enter(&self, stage: Stage) {
@@ -291,4 +292,3 @@ impl Drop for StopOnDrop<'_> {
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 /// In polls. An election is over long before.
 const STALLED_AFTER: u32 = 5;
-const OVERDUE_AFTER: Duration = Duration::from_secs(60);

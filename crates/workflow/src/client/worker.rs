@@ -9,7 +9,7 @@ use netkernel::host::{self, StopGuard};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use crate::execution::activity::{Activity, timed_out, withdrawn};
+pub use crate::execution::activity::{Activity, STOPS_WITHIN, timed_out, withdrawn};
 pub use crate::execution::blocking::{Emitted, Emitter, on_thread};
 pub use crate::execution::polling::{locked, text_of};
 pub use crate::execution::runtime::isolated;

@@ -117,3 +117,5 @@ pub fn timed_out(limit: Duration) -> Failure {
 /// A busy machine rarely suspends a thread for this long.
 pub(crate) const BLOCKING: Duration = Duration::from_secs(1);
 const RECHECK: Duration = Duration::from_millis(200);
+/// An attempt that takes longer to stop is reported.
+pub const STOPS_WITHIN: Duration = Duration::from_secs(60);

@@ -13,7 +13,7 @@ use netkernel::BoxFuture;
 use tokio::sync::{Mutex, oneshot};
 
 use crate::execution::Execution;
-use crate::execution::activity::{Activity, StopOnDrop, timed_out};
+use crate::execution::activity::{Activity, STOPS_WITHIN, StopOnDrop, timed_out};
 use crate::execution::busy_keys::Mail;
 use crate::execution::handover::{self, PriorAttempt};
 use crate::execution::perform::{Options, perform};
@@ -232,7 +232,7 @@ impl Attempts<'_, '_> {
             tokio::time::sleep(limit).await;
             activity.stop(timed_out(limit));
             tokio::time::sleep(OVERDUE).await;
-            activity.rest().await;
+            wait_for_threads(&execution, &id.name, &activity).await;
             if let Some(ticket) = ticket {
                 execution.report(&id, Report::Overdue(ticket));
             }
@@ -254,7 +254,7 @@ impl Attempts<'_, '_> {
         let attempt = async {
             let outcome = self.within_time(activity.poll(|| work(step)), &activity).await;
             definition.report_blocking(&self.execution.key, &name, &activity);
-            activity.rest().await;
+            wait_for_threads(self.execution, &name, &activity).await;
             outcome.inspect_err(|(error, failure)| trace::fail_current(error, failure.message()))
         };
         let result = trace::span(trace::capture(), "workflow step", &name, attempt).await;
@@ -307,6 +307,15 @@ impl Attempts<'_, '_> {
                 self.execution.stop(End::Paused(exhausted(&id.name, failures, &failure))).await
             }
         }
+    }
+}
+
+/// Waits until no code of an attempt runs any more, and warns if that takes long.
+async fn wait_for_threads(execution: &Execution, name: &str, activity: &Activity) {
+    if activity.is_running() && tokio::time::timeout(STOPS_WITHIN, activity.rest()).await.is_err() {
+        execution.lock().replay.warn(format!("the step `{name}` has timed out, but its thread does not stop: use `blocking_step` and call `check`, or restart its node"));
+        execution.flush(&mut execution.lock());
+        activity.rest().await;
     }
 }
 

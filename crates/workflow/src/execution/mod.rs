@@ -19,7 +19,7 @@ pub(crate) mod step;
 pub(crate) mod trials;
 pub(crate) mod wave;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
@@ -76,6 +76,8 @@ pub(crate) struct Shared {
     conclusions: BTreeMap<String, (Id, u64, Conclude)>,
     /// Of a turn that waits until the function has taken all its results.
     concluding: Option<Waker>,
+    /// The tickets of the transactions that were aborted only because the function had no thread.
+    pub(crate) postponed: BTreeSet<u64>,
     /// The label that the function has set.
     pub(crate) label: Option<String>,
     /// The label that the server has.
@@ -282,6 +284,17 @@ impl Execution {
     ///
     /// It waits until the function has taken all earlier results. So a transaction that loses a `select!` does not commit.
     pub(crate) async fn conclude(&self, conclusion: &Conclusion) -> Option<(Id, Result<Payload, Error>)> {
+        if self.definition.isolated.is_none() {
+            return self.conclude_at_rest(conclusion).await;
+        }
+        let concluded = tokio::time::timeout(CONCLUSION_WAIT_MAX, self.conclude_at_rest(conclusion)).await;
+        if concluded.is_err() {
+            self.lock().postponed.insert(conclusion.ticket());
+        }
+        concluded.ok().flatten()
+    }
+
+    async fn conclude_at_rest(&self, conclusion: &Conclusion) -> Option<(Id, Result<Payload, Error>)> {
         poll_fn(|context| {
             let shared = &mut *self.lock();
             let mut awaited = shared.conclusions.values();
@@ -302,3 +315,5 @@ impl Execution {
 
 /// Then the result commits alone, unless the function blocks the last free thread.
 const OPEN_TURN_MAX: Duration = Duration::from_millis(2);
+/// Its transaction's keys are locked meanwhile, and steps may block all threads of the functions.
+const CONCLUSION_WAIT_MAX: Duration = Duration::from_millis(200);

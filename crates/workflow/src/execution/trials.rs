@@ -1,5 +1,7 @@
 //! The line in which [suspects](crate::format::deaths) wait for their trials. A node or worker has one for all its kinds.
 //!
+//! One crash is ordinary, so after one death a trial begins at once. The others let it go first, because it may be the cause of their last death.
+//!
 //! Two power failures make a suspect of every running step. So once the line is slow, each round takes twice as many. A death then
 //! holds none of them back, and they go first in the next process.
 
@@ -9,8 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use genserver::System;
-use netkernel::host;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::execution::polling::locked;
@@ -26,7 +27,6 @@ pub struct Seat {
 #[derive(Default)]
 struct Line {
     state: Mutex<State>,
-    arrived: Notify,
 }
 
 #[derive(Default)]
@@ -34,6 +34,8 @@ struct State {
     /// By their deaths, and then by their arrival.
     waiting: BTreeMap<(Reverse<u32>, u64), Suspect>,
     arrivals: u64,
+    /// The trials that have begun at once, with their times.
+    unordered: Vec<(Instant, oneshot::Sender<()>)>,
     /// A task runs the rounds.
     is_served: bool,
 }
@@ -49,6 +51,9 @@ impl Seat {
     pub async fn take(system: &System, Suspicion { deaths, window }: Suspicion) -> Self {
         let _may_exist = system.set_host(Arc::<Line>::default());
         let line: Arc<Line> = system.host().expect("it was set above");
+        if deaths < ALONE_AFTER {
+            return line.admit_at_once();
+        }
         let (seat, seated) = oneshot::channel();
         if line.join(deaths, Suspect { window, since: Instant::now(), seat }) {
             system.tasks("the workflow layer").spawn(async move { line.serve().await });
@@ -60,7 +65,7 @@ impl Seat {
         }
     }
 
-    /// Waits until the attempt has outlasted its trial, and the next is about to begin. Its run must learn that at once.
+    /// Waits until the attempt has outlasted its trial. Its run must learn that at once, because the next one is about to begin.
     pub async fn passed(&mut self) {
         if !self.round.is_terminated() {
             let _closed = (&mut self.round).await;
@@ -73,16 +78,37 @@ impl Seat {
 }
 
 impl Line {
+    fn admit_at_once(&self) -> Seat {
+        let unordered = &mut locked(&self.state).unordered;
+        if unordered.len().is_power_of_two() {
+            unordered.retain(|(_, seat)| !seat.is_closed());
+        }
+        let (seat, round) = oneshot::channel();
+        unordered.push((Instant::now(), seat));
+        Seat { is_alone: false, round }
+    }
+
+    /// Waits until those that were admitted at once have ended, or have run for this long.
+    async fn outwait_unordered(&self, time: Duration) {
+        let began = Instant::now();
+        let is_young =
+            |(since, seat): &(Instant, oneshot::Sender<()>)| since.elapsed() < time && !seat.is_closed();
+        while began.elapsed() < time && locked(&self.state).unordered.iter().any(is_young) {
+            tokio::time::sleep(RECESS).await;
+        }
+    }
+
     /// Returns whether the caller must start the rounds.
     fn join(&self, deaths: u32, suspect: Suspect) -> bool {
         let state = &mut *locked(&self.state);
         state.arrivals += 1;
         state.waiting.insert((Reverse(deaths), state.arrivals), suspect);
-        self.arrived.notify_one();
         !std::mem::replace(&mut state.is_served, true)
     }
 
     async fn serve(&self) {
+        // The others that have died with the first one are on their way.
+        tokio::time::sleep(RECESS).await;
         let mut size = 1;
         while let Some(round) = self.next_round(size) {
             size = round.len();
@@ -105,6 +131,7 @@ impl Line {
     async fn run(&self, round: Vec<Suspect>) {
         let is_alone = round.len() == 1;
         let window = round.iter().map(|suspect| suspect.window).max().unwrap_or_default();
+        self.outwait_unordered(window.min(PATIENCE)).await;
         let mut seats = Vec::new();
         for suspect in round {
             let (seat, round) = oneshot::channel();
@@ -116,22 +143,16 @@ impl Line {
                 seat.closed().await;
             }
         };
-        let outlasted = async {
-            tokio::time::sleep(window).await;
-            while locked(&self.state).waiting.is_empty() {
-                self.arrived.notified().await;
-            }
-        };
-        host::select! {
-            biased;
-            () = ended => return,
-            () = outlasted => {}
+        if tokio::time::timeout(window, ended).await.is_ok() {
+            return;
         }
         drop(seats);
         tokio::time::sleep(RECESS).await;
     }
 }
 
+/// In deaths.
+const ALONE_AFTER: u32 = 2;
 /// Until a suspect has waited this long, each runs alone.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// Time for the runs to record that their trials have passed, also through a hand-over.

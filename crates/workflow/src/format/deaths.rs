@@ -1,7 +1,7 @@
 //! Finds the step or task that ends its process, by an abort or a lack of memory.
 //!
-//! Every attempt in that process dies with it, so a count alone would blame all of them. After two deaths an operation is a *suspect*,
-//! and its attempts are *trials*, which take turns in their process. It is held back if the process dies during a trial that runs alone.
+//! Every attempt in that process dies with it, so a count alone would blame all of them. After a death an operation is a *suspect*, and its
+//! attempts are *trials*. After two, they take turns in their process. It is held back if the process dies during a trial that runs alone.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::format::mark::is_default;
 #[serde(default)]
 pub(crate) struct Deaths {
     count: u32,
-    /// The present attempt has not begun before this time.
+    /// When its latest trial began.
     since_ms: u64,
     /// The last attempt that died has run for at most this long.
     lifetime_ms: u64,
@@ -55,10 +55,10 @@ pub struct Suspicion {
 impl Deaths {
     pub(crate) fn suspicion(&self) -> Option<Suspicion> {
         let window = Duration::from_millis(self.lifetime_ms.saturating_mul(3) / 2).max(WINDOW_MIN);
-        (self.count >= SUSPECT_AFTER).then_some(Suspicion { deaths: self.count, window })
+        (self.count > 0).then_some(Suspicion { deaths: self.count, window })
     }
 
-    /// It must be committed before a trial begins. For any other attempt it only makes the next window shorter.
+    /// It must be committed before a trial begins.
     pub(crate) fn begin_attempt(&mut self, trial: Option<Trial>, now_ms: u64) {
         self.attempt = trial.map_or(Exposure::Ordinary, Exposure::Trial);
         if self.count > 0 {
@@ -88,7 +88,6 @@ impl Deaths {
         if self.count > 0 {
             self.lifetime_ms = now_ms.saturating_sub(self.since_ms);
         }
-        self.since_ms = now_ms;
         if attempt != Exposure::Excused {
             self.count = self.count.saturating_add(1);
         }
@@ -114,8 +113,6 @@ impl Deaths {
     }
 }
 
-/// One crash is ordinary, and must not delay any recovery.
-const SUSPECT_AFTER: u32 = 2;
 const WINDOW_MIN: Duration = Duration::from_secs(5);
 const BUILDS_MAX: usize = 4;
 
@@ -126,7 +123,7 @@ mod tests {
     fn suspect() -> Deaths {
         let mut deaths = Deaths::default();
         deaths.add("a", 100_000);
-        assert_eq!(deaths.suspicion(), None);
+        deaths.begin_attempt(Some(Trial { process: 7, is_alone: false }), 100_000);
         deaths.add("a", 120_000);
         assert_eq!(deaths.suspicion(), Some(Suspicion { deaths: 2, window: Duration::from_secs(30) }));
         deaths

@@ -89,9 +89,21 @@ impl Workflow {
                     )
                 };
                 execution.lock().expect_conclusion(step.id(), ticket, Box::new(conclude));
-                let transaction =
-                    store.atomically(Arc::clone(&calls)).timeout(timeout).concluded_by(&run, ticket);
-                Box::pin(async move { Ok(Payload::read_back(&transaction.await?, form, store.system())?) })
+                let calls = Arc::clone(&calls);
+                let run = run.clone();
+                Box::pin(async move {
+                    loop {
+                        let outcome = store
+                            .atomically(Arc::clone(&calls))
+                            .timeout(timeout)
+                            .concluded_by(&run, ticket)
+                            .await;
+                        let is_postponed = execution.lock().postponed.remove(&ticket);
+                        if outcome.is_ok() || !is_postponed {
+                            return Ok(Payload::read_back(&outcome?, form, store.system())?);
+                        }
+                    }
+                })
             })
         };
         self.operation(

@@ -103,10 +103,10 @@ pub(crate) struct Want {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WantWorker(pub(crate) Want);
 
-/// The worker must stop the task. It keeps the permit until the run releases that, or until it is lost.
+/// The workers must stop these tasks. Each keeps its permit until the run releases that, or until its worker is lost.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Recall {
-    pub(crate) ticket: Ticket,
+    pub(crate) tickets: Vec<u64>,
     pub(crate) run: DurableAddr<Server>,
 }
 

@@ -74,7 +74,7 @@ impl Server {
             }
         });
         self.renew_running_tasks(cx);
-        self.renew_recalls(cx);
+        self.recall_from(0, cx);
         self.ask_queue(cx);
         self.ask_starter(cx);
     }

@@ -12,7 +12,7 @@ use crate::execution::retry::Retry;
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
 use crate::format::features::Features;
-use crate::format::journal::{Id, Progress};
+use crate::format::journal::{Id, Progress, Sort};
 use crate::format::payload::{BYTES_MAX, Payload};
 use crate::format::pending::{Pending, Runner, State};
 use crate::format::ticket::Place;
@@ -112,8 +112,17 @@ impl Turn<'_> {
             }
             Report::Withdrawn(Withdrawal::Cancel) if self.cancel_child(id) => {}
             Report::Withdrawn(_) if self.is_sent(id) => self.withdraw_call(id),
+            // Without a result it would begin again after its undo action.
+            Report::Withdrawn(Withdrawal::Cancel) if self.is_kept_step(id) => {
+                self.record(id, Err(Failure::new("it was stopped, because its saga has failed")))
+            }
             Report::Withdrawn(_) => drop(self.close(id, false)),
         }
+    }
+
+    fn is_kept_step(&self, id: &Id) -> bool {
+        let is_it = |kept: &Id| kept.name == id.name && kept.nth == id.nth;
+        id.sort == Sort::Step && self.shared.as_ref().is_some_and(|shared| shared.replay.waiting().any(is_it))
     }
 
     /// Any report that ends an attempt shows whether its thread may still run.
@@ -147,6 +156,8 @@ impl Turn<'_> {
         let now_ms = self.now_ms;
         if has_died && Features::of(self.cx).deaths {
             self.pending(id).attempts.deaths.add(&definition.build, now_ms);
+            // The timed pause for many losses would forget the attempts, and so their deaths.
+            self.run.losses = self.run.losses.min(1);
         }
         let attempts = &mut self.discard_attempt(id).attempts;
         attempts.lost = attempts.lost.saturating_add(1);

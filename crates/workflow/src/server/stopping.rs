@@ -3,6 +3,7 @@
 //! Their operations are closed as those of any step, so journals and resumes know no difference. But each keeps its permit, and the
 //! function begins no operation meanwhile. Otherwise a refund could overtake its charge.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use durable::DurableCx;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::turn::Turn;
 use super::{Server, definition, now_ms};
+use crate::execution::activity::STOPS_WITHIN;
 use crate::execution::handover::stop_thread;
 use crate::format::pending::{Runner, Thread};
 use crate::format::ticket::Ticket;
@@ -59,9 +61,7 @@ impl Turn<'_> {
         let ticket = attempts.ticket.take();
         self.run.extras.stopping.push(match runner {
             Runner::Worker { .. } => {
-                let ticket = ticket.expect("a task keeps its ticket while a worker has it");
-                recall(&ticket, self.cx);
-                Stopping::Task(ticket)
+                Stopping::Task(ticket.expect("a task keeps its ticket while a worker has it"))
             }
             Runner::Thread(thread) => {
                 self.cx.remind(STOPPING, CHECK_PAUSE_MIN, Alarm::Stopping);
@@ -141,17 +141,25 @@ impl Server {
             return;
         };
         let waited = Duration::from_millis(now_ms(cx).saturating_sub(since_ms));
-        if waited >= REPORTED_AFTER {
+        if waited >= STOPS_WITHIN {
             self.warn("it waits for a blocking step that does not stop: have the step call `check`, or restart its node", cx);
         }
         cx.remind(STOPPING, (waited / 4).clamp(CHECK_PAUSE_MIN, CHECK_PAUSE_MAX), Alarm::Stopping);
     }
 
-    /// A forced recovery may have lost a recall, or its answer.
-    pub(super) fn renew_recalls(&self, cx: &mut Cx<Self>) {
-        for attempt in &self.extras.stopping {
+    /// Recalls the tasks among the stopping attempts from this place on. With a message for each, a thousand would not fit into a turn.
+    pub(super) fn recall_from(&self, first: usize, cx: &mut Cx<Self>) {
+        let mut by_queue = BTreeMap::<&str, Vec<u64>>::new();
+        for attempt in self.extras.stopping.iter().skip(first) {
             if let Stopping::Task(ticket) = attempt {
-                recall(ticket, cx);
+                by_queue.entry(&ticket.queue).or_default().push(ticket.id);
+            }
+        }
+        for (queue, tickets) in by_queue {
+            let definition = definition(cx);
+            for tickets in tickets.chunks(RECALLED_AT_ONCE) {
+                let recall = Recall { tickets: tickets.to_vec(), run: definition.run(cx.key()) };
+                cx.send_direct(&queue::address(&definition.store, queue), recall);
             }
         }
     }
@@ -165,13 +173,8 @@ impl Server {
     }
 }
 
-fn recall(ticket: &Ticket, cx: &mut Cx<Server>) {
-    let definition = definition(cx);
-    let recall = Recall { ticket: ticket.clone(), run: definition.run(cx.key()) };
-    cx.send_direct(&queue::address(&definition.store, &ticket.queue), recall);
-}
-
+/// The queue writes a row for each.
+const RECALLED_AT_ONCE: usize = 64;
 const STOPPING: &str = "stopping";
 const CHECK_PAUSE_MIN: Duration = Duration::from_millis(20);
 pub(super) const CHECK_PAUSE_MAX: Duration = Duration::from_secs(5);
-const REPORTED_AFTER: Duration = Duration::from_secs(60);

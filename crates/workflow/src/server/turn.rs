@@ -42,6 +42,7 @@ impl Server {
         let (execution, due_before) =
             (self.running.as_ref().map(|running| running.execution.clone()), self.next_due_ms());
         let tickets = self.tickets().cloned().collect();
+        let stopping_before = self.extras.stopping.len();
         let mut shared = execution.as_ref().map(|execution| execution.lock());
         shared.iter_mut().for_each(|shared| shared.begin_turn(cx.committed()));
         let now_ms = now_ms(cx);
@@ -51,6 +52,7 @@ impl Server {
             self.set_timer(cx);
         }
         self.release_missing(tickets, cx);
+        self.recall_from(stopping_before, cx);
         self.write_spill(Features::of(cx));
         if let Some((execution, shared)) = execution.as_ref().zip(shared.as_deref_mut()) {
             self.dismiss_predecessors(shared, cx);
@@ -200,8 +202,13 @@ impl Turn<'_> {
         self.stop_threads();
         // They may only wait for that attempt.
         let are_unreached = self.run.extras.stopping.is_empty();
-        self.run.pending.retain(|_, pending| {
-            if pending.is_parked() {
+        let history = self.shared.as_ref().expect("the function is in memory").replay.history();
+        self.run.pending.retain(|name, pending| {
+            // A worker would begin it without the function.
+            let is_stray_task = pending.attempts.task.is_some()
+                && pending.queue().is_some()
+                && !history.is_reached(name, pending.nth);
+            if pending.is_parked() && !is_stray_task {
                 return true;
             }
             pending.attempts.ticket = None;

@@ -295,7 +295,7 @@ impl Begun {
         Arc::clone(&self.record)
     }
 
-    /// It is a trial until its outcome is committed, or the next one begins.
+    /// It is a trial until its outcome is committed, or it has passed.
     pub(crate) fn keep(&self, mut seat: Seat) {
         let record = self.record();
         self.records.tasks().spawn(async move {

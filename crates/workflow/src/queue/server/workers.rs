@@ -70,17 +70,19 @@ impl QueueServer {
     }
 
     /// A stand-in takes it too.
-    pub(super) async fn recall<S: GenServer>(&mut self, Recall { ticket, run }: Recall, cx: &mut Cx<S>) {
-        let Some((mut holder, granted_ms)) = self.holders.get(&ticket.id).await else {
-            cx.send_unlimited(&run, WorkerGone { ticket: ticket.id });
-            return self.release(ticket).await;
-        };
-        let Some(TaskStage::Granted(worker)) = holder.task else { return };
-        holder.task = Some(TaskStage::Recalled(worker));
-        self.holders.insert_trusted(ticket.id, (holder, granted_ms)).await;
-        if let Some(workers) = &mut self.workers {
-            workers.roster.recall(ticket.id);
-            workers.news.entry(worker).or_default().doubted.push(ticket.id);
+    pub(super) async fn recall<S: GenServer>(&mut self, Recall { tickets, run }: Recall, cx: &mut Cx<S>) {
+        for ticket in tickets {
+            let Some((mut holder, granted_ms)) = self.holders.get(&ticket).await else {
+                cx.send_unlimited(&run, WorkerGone { ticket });
+                continue;
+            };
+            let Some(TaskStage::Granted(worker)) = holder.task else { continue };
+            holder.task = Some(TaskStage::Recalled(worker));
+            self.holders.insert_trusted(ticket, (holder, granted_ms)).await;
+            if let Some(workers) = &mut self.workers {
+                workers.roster.recall(ticket);
+                workers.news.entry(worker).or_default().doubted.push(ticket);
+            }
         }
     }
 

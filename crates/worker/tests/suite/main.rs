@@ -1,0 +1,9 @@
+//! Heavy steps: tasks on workers, and the steps that stay on a node. Only `threads` runs outside the simulation.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod bad_input;
+mod deaths;
+mod protocol;
+mod site;
+mod tasks;
+mod threads;
