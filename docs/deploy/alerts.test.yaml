@@ -124,6 +124,35 @@ tests:
         exp_alerts:
           - exp_labels: { kind: orders, severity: warning }
             exp_annotations: { summary: Over 5 % of the runs of orders fail }
+  - name: tasks without a worker and overdue ones fire, and a pause, an idle kind and a deploy do not
+    interval: 1m
+    input_series:
+      - { series: 'clusterluck_task_waiting{task="encode"}', values: 3x10 }
+      - { series: 'clusterluck_task_slots{task="encode"}', values: 0x10 }
+      - { series: 'clusterluck_task_paused{task="encode"}', values: 0x10 }
+      - { series: 'clusterluck_task_waiting{task="paused"}', values: 3x10 }
+      - { series: 'clusterluck_task_slots{task="paused"}', values: 0x10 }
+      - { series: 'clusterluck_task_paused{task="paused"}', values: 1x10 }
+      - { series: 'clusterluck_task_waiting{task="idle"}', values: 0x10 }
+      - { series: 'clusterluck_task_slots{task="idle"}', values: 0x10 }
+      - { series: 'clusterluck_task_paused{task="idle"}', values: 0x10 }
+      - { series: 'clusterluck_task_waiting{task="deployed"}', values: 3x10 }
+      - { series: 'clusterluck_task_slots{task="deployed"}', values: 4x7 0 0 0 }
+      - { series: 'clusterluck_task_paused{task="deployed"}', values: 0x10 }
+      - { series: 'clusterluck_task_overdue{instance="a",task="scan"}', values: 1x10 }
+      - { series: 'clusterluck_task_overdue{instance="b",task="scan"}', values: 1x10 }
+      - { series: 'clusterluck_task_overdue{instance="a",task="idle"}', values: 0x10 }
+    alert_rule_test:
+      - alertname: ClusterluckTasksWithoutWorker
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { task: encode, severity: critical }
+            exp_annotations: { summary: "Tasks of encode wait, and no worker takes them" }
+      - alertname: ClusterluckTaskOverdue
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { task: scan, severity: warning }
+            exp_annotations: { summary: "An attempt does not stop: `clusterluck workflow tasks scan` names its worker" }
   - name: an archive that stays behind fires, and one that catches up does not
     interval: 1m
     input_series:

@@ -213,3 +213,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Over 5 % of the runs of {{ $labels.kind }} fail"
+      # Each node reports the tasks of the whole cluster, so these rules take the maximum.
+      - alert: ClusterluckTasksWithoutWorker
+        expr: |
+          max by (job, task) (clusterluck_task_waiting) > 0
+            and max by (job, task) (clusterluck_task_slots) == 0
+            and max by (job, task) (clusterluck_task_paused) == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Tasks of {{ $labels.task }} wait, and no worker takes them"
+      - alert: ClusterluckTaskOverdue
+        expr: max by (job, task) (clusterluck_task_overdue) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "An attempt does not stop: `clusterluck workflow tasks {{ $labels.task }}` names its worker"

@@ -81,7 +81,7 @@ fn generated() -> BTreeMap<String, String> {
         "why", "why: each member's view of one member, and that member's recent events": why::Document;
         "workflow", "workflow: the runs of workflows; follow prints one document on each line": workflow::Runs | workflow::Shown
             | workflow::Changed | workflow::Retried | workflow::Ended | workflow::Resumed | workflow::Tally | workflow::Counted
-            | workflow::Queues | workflow::Queue | durable::Entry | durable::Gap;
+            | workflow::Queues | workflow::Queue | durable::Entry | durable::Gap | workflow::Tasks | workflow::Task;
     };
     let file = |(name, title, mut data): (&str, &str, Vec<Value>)| {
         let field = if name == "failure" { "error" } else { "data" };

@@ -100,7 +100,8 @@ pub use protocol::workflow_bulk::{
     ChangeRuns, ChangeRunsOnce, CountRuns, FindRuns, RunFilter, RunsAction, RunsChanged,
 };
 pub use protocol::workflow_queues::{
-    ListQueues, OperateQueue, PermitInfo, QueueChange, QueueInfo, QueueLimits, TenantInfo,
+    ListQueues, OperateQueue, PermitInfo, QueueChange, QueueInfo, QueueLimits, TaskInfo, TenantInfo,
+    WorkerInfo,
 };
 pub use protocol::workflows::{
     AwaitRun, ChangeRun, CheckWorkflows, ListRuns, OperationInfo, PastRunInfo, RUNS_MAX, ResumeChoices,

@@ -222,6 +222,11 @@ impl Layer for DurableLayer {
         metrics.push(metrics::of_builds(self.service.builds()));
         metrics
     }
+
+    #[cfg(feature = "workflow")]
+    fn fetch_metrics(&self) -> BoxFuture<'_, Vec<Metric>> {
+        Box::pin(workflows::tasks::measure(&self.service))
+    }
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

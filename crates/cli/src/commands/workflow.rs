@@ -6,6 +6,7 @@ mod follow;
 mod list;
 pub(crate) mod queues;
 pub(crate) mod resume;
+mod tasks;
 mod timeline;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -152,6 +153,12 @@ pub(crate) enum Workflow {
     Queues,
     /// Show a queue with its tenants and permits; pause it, or change its limits
     Queue(Queue),
+    /// List the kinds of tasks, with their workers and backlogs
+    Tasks {
+        /// Show this kind with each of its workers; `workflow queue task:NAME` pauses or limits it
+        #[arg(value_name = "NAME")]
+        task: Option<String>,
+    },
 }
 
 #[derive(Debug, Clone, Args)]
@@ -215,6 +222,8 @@ impl Workflow {
             }
             Self::Queues => queues::list(&session).await,
             Self::Queue(queue) => queue.run(&session).await,
+            Self::Tasks { task: None } => tasks::list(&session).await,
+            Self::Tasks { task: Some(task) } => tasks::show(&session, &task).await,
         };
         session.close().await;
         answer?.print(format)

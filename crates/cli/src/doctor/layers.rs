@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 50] = [
+pub(super) const CODES: [&str; 52] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -60,6 +60,8 @@ pub(super) const CODES: [&str; 50] = [
     "queue-stuck",
     "schedule-stuck",
     "declarations-differ",
+    "no-worker",
+    "task-overdue",
 ];
 
 /// The findings of all members, and those of workflows. Equal ones are merged.

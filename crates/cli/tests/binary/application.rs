@@ -244,12 +244,22 @@ async fn every_metric_of_the_alerts_and_the_dashboard_exists_and_clients_add_no_
     assert!(text.contains("# TYPE clusterluck_findings gauge"), "{text}");
     let sampled = text.lines().filter_map(|line| line.split(['{', ' ']).next());
     let exported: BTreeSet<_> = sampled.chain(["clusterluck_findings"]).collect();
+    // The module `task_runbooks` checks the metrics of tasks.
+    for name in monitored_metrics().iter().filter(|name| !name.contains("_task_")) {
+        assert!(exported.contains(name.as_str()), "no node has the metric {name}");
+    }
+}
+
+/// The metrics that the alerts and the dashboard name.
+pub(crate) fn monitored_metrics() -> BTreeSet<String> {
     let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/deploy");
+    let mut all = BTreeSet::new();
     for file in ["alerts.yaml", "grafana.json"] {
         let source = std::fs::read_to_string(format!("{deploy}/{file}")).unwrap();
         let words = source.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
         let named: BTreeSet<_> = words.filter(|word| word.starts_with("clusterluck_")).collect();
         assert!(named.len() > 10, "{file} names only {named:?}");
-        assert_eq!(&named - &exported, BTreeSet::new(), "{file} names metrics that no node has");
+        all.extend(named.into_iter().map(str::to_owned));
     }
+    all
 }

@@ -59,6 +59,7 @@ mod table_admin;
 mod table_backups;
 mod table_faults;
 mod tables;
+mod task_runbooks;
 mod terminal;
 mod tls;
 mod transcripts;

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use netkernel::BoxFuture;
+
 use super::readiness::{self, Health};
 use crate::node::Operated;
 use crate::node::last_health::of_health;
@@ -13,18 +15,10 @@ pub(crate) fn begin_check(node: &Arc<Operated>) {
         return;
     }
     let checked = Arc::clone(node);
-    let check = async move {
-        let panics = checked.servers.panics();
-        let health = panics.contain("the health check", Box::pin(readiness::health(&checked)));
-        let health = tokio::time::timeout(CHECKED_WITHIN, health);
-        let health = checked.stop.run_until_cancelled(health).await.and_then(Result::ok).flatten();
-        // A node that hangs or stops fails its probe too.
-        let is_ready = health.as_ref().is_some_and(Health::is_ready);
-        *checked.last_health.metrics() =
-            of_health(is_ready, &health.map(|health| health.findings).unwrap_or_default());
+    node.tasks.spawn(async move {
+        tokio::join!(check_health(&checked), fetch_metrics(&checked));
         checked.last_health.is_checking.send_replace(false);
-    };
-    node.tasks.spawn(check);
+    });
 }
 
 /// Waits for a check. If it is slow, the metrics show the one before.
@@ -32,6 +26,29 @@ pub(crate) async fn check(node: &Arc<Operated>) {
     begin_check(node);
     let mut is_checking = node.last_health.is_checking.subscribe();
     drop(tokio::time::timeout(AWAITED_FOR, is_checking.wait_for(|is_checking| !is_checking)).await);
+}
+
+async fn check_health(node: &Operated) {
+    let health = bounded(node, "the health check", Box::pin(readiness::health(node))).await;
+    // A node that hangs or stops fails its probe too.
+    let is_ready = health.as_ref().is_some_and(Health::is_ready);
+    *node.last_health.metrics() =
+        of_health(is_ready, &health.map(|health| health.findings).unwrap_or_default());
+}
+
+async fn fetch_metrics(node: &Operated) {
+    let mut metrics = Vec::new();
+    for layer in &node.layers {
+        metrics.extend(bounded(node, "fetching metrics", layer.fetch_metrics()).await.unwrap_or_default());
+    }
+    *node.last_health.fetched() = metrics;
+}
+
+/// `None` if the work panics or hangs, or if the node stops.
+async fn bounded<T>(node: &Operated, part: &'static str, work: BoxFuture<'_, T>) -> Option<T> {
+    let panics = node.servers.panics();
+    let work = tokio::time::timeout(CHECKED_WITHIN, panics.contain(part, work));
+    node.stop.run_until_cancelled(work).await?.ok()?
 }
 
 /// A check takes three seconds at most, unless a disk hangs.

@@ -14,17 +14,23 @@ use crate::protocol::status::{Finding, Severity};
 /// The last check of a node's health.
 pub(crate) struct LastHealth {
     metrics: Mutex<Vec<Metric>>,
+    /// The metrics that the layers have fetched. They are stored apart, so that a slow check does not delay them.
+    fetched: Mutex<Vec<Metric>>,
     pub(crate) is_checking: watch::Sender<bool>,
 }
 
 impl LastHealth {
     pub(crate) fn new() -> Self {
         let metrics = Mutex::new(of_health(false, &[]));
-        Self { metrics, is_checking: watch::channel(false).0 }
+        Self { metrics, fetched: Mutex::default(), is_checking: watch::channel(false).0 }
     }
 
     pub(crate) fn metrics(&self) -> MutexGuard<'_, Vec<Metric>> {
         self.metrics.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn fetched(&self) -> MutexGuard<'_, Vec<Metric>> {
+        self.fetched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

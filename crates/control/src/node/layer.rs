@@ -74,6 +74,12 @@ pub trait Layer: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// The metrics for which the layer must ask other nodes. They are fetched beside each check of the node's health.
+    /// It completes within two seconds, and omits the values that it could not get.
+    fn fetch_metrics(&self) -> BoxFuture<'_, Vec<Metric>> {
+        Box::pin(async { Vec::new() })
+    }
+
     /// Registers the control commands that this layer answers.
     fn register(self: Arc<Self>, _commands: &mut Commands) {}
 }

@@ -74,6 +74,44 @@ pub struct QueueInfo {
     pub permits: Vec<PermitInfo>,
     /// The node's time of day, in milliseconds since 1970.
     pub now_ms: u64,
+    /// If it is the queue of a kind of tasks, whose name follows `task:`.
+    pub tasks: Option<TaskInfo>,
+}
+
+/// The workers and the backlog of a kind of tasks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+#[non_exhaustive]
+pub struct TaskInfo {
+    /// How many workers there are, including draining ones.
+    pub worker_count: u64,
+    /// How many tasks they can run at once, without the draining ones.
+    pub slots: u64,
+    /// How many attempts have ignored a timeout or a cancellation for a minute.
+    pub overdue: u64,
+    /// For how many milliseconds the oldest waiting attempt has waited.
+    pub oldest_ms: Option<u64>,
+    /// Some of the workers: those with overdue attempts, and then by name.
+    pub workers: Vec<WorkerInfo>,
+}
+
+/// One worker of a kind of tasks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+#[non_exhaustive]
+pub struct WorkerInfo {
+    /// It need not be unique.
+    pub name: String,
+    /// How many tasks it can run at once.
+    pub slots: u32,
+    /// How many it has.
+    pub running: u64,
+    /// As in [`TaskInfo`].
+    pub overdue: u32,
+    /// Whether it takes no further tasks.
+    pub is_draining: bool,
+    /// About how many milliseconds ago it last polled.
+    pub silent_ms: u64,
 }
 
 /// One tenant of a queue.
@@ -108,4 +146,4 @@ pub struct PermitInfo {
     pub granted_ms: u64,
 }
 
-growing!(ListQueues, OperateQueue, QueueLimits, QueueInfo, TenantInfo, PermitInfo);
+growing!(ListQueues, OperateQueue, QueueLimits, QueueInfo, TenantInfo, PermitInfo, TaskInfo, WorkerInfo);

@@ -80,6 +80,8 @@ pub struct RunInfo {
     pub queue: Option<String>,
     /// If it is a schedule.
     pub schedule: Option<ScheduleInfo>,
+    /// How many cancelled attempts of tasks and blocking steps have not stopped yet. It begins no operation meanwhile.
+    pub stopping: u64,
 }
 
 /// A schedule, which starts other runs.
@@ -149,7 +151,7 @@ pub struct OperationInfo {
     pub build: Option<String>,
     /// Whether its child was cancelled, and has not ended yet.
     pub is_cancelling: bool,
-    /// The attempts that were lost with their node. They are not among the `failures`.
+    /// The attempts that were lost with their node or worker. They are not among the `failures`.
     pub lost: u32,
     /// The queue for whose permit it waits.
     pub queue: Option<String>,
@@ -157,6 +159,8 @@ pub struct OperationInfo {
     pub is_refused: bool,
     /// Whether it no longer counts, because the run was resumed.
     pub is_voided: bool,
+    /// The worker that is running its task.
+    pub worker: Option<String>,
 }
 
 /// Reads a run, and the end of its journal.

@@ -82,6 +82,7 @@ fn of_workflows(series: &[SeriesInfo]) -> Vec<Metric> {
             events("message"),
         ),
         errors("workflow_step_errors", "Failed attempts of workflow steps and transactions", &steps),
+        errors("workflow_task_errors", "Failed and lost attempts of tasks", &of(&["task"])),
     ];
     metrics.extend(histogram(
         "workflow_step",

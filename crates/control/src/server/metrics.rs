@@ -15,6 +15,7 @@ use crate::node::Operated;
 pub(crate) fn measure(node: &Operated) -> Vec<Metric> {
     let mut metrics = measure_without_links(node);
     metrics.extend(node.last_health.metrics().iter().cloned());
+    metrics.extend(node.last_health.fetched().iter().cloned());
     metrics.extend(of_links(&links(&node.kernel.peers())));
     metrics.extend(latency::metrics(&activity::series(&node.servers)));
     metrics

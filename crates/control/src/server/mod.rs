@@ -189,7 +189,7 @@ impl Server {
         self.0.node.tasks.wait().await;
     }
 
-    /// The node's metrics. Readiness and findings are those of the last check, and this begins the next.
+    /// The node's metrics. Readiness, findings and the gauges of tasks are those of the last check, and this begins the next.
     #[must_use]
     pub fn metrics(&self) -> Vec<Metric> {
         checks::begin_check(&self.0.node);

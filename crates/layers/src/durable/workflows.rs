@@ -6,6 +6,7 @@ mod info;
 mod list;
 mod queues;
 mod stuck;
+pub(super) mod tasks;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

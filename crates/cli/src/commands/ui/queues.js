@@ -1,4 +1,4 @@
-// The view of the queues of workflows.
+// The view of the queues of workflows, and of the workers of their tasks.
 
 async function queuesView() {
   const { queues } = await read("workflows/queues"), names = queues.filter(({ obstacle }) => !obstacle).map(({ name }) => name);
@@ -7,18 +7,29 @@ async function queuesView() {
   return queues.length ? queues.map(queueCard) : [make("section", { className: "faint" }, "the store has no queues")];
 }
 
-function queueCard({ name, obstacle, paused, limits, declared, running, waiting, granted, tenants, permits }) {
+function queueCard({ name, obstacle, paused, limits, declared, running, waiting, granted, tenants, permits, task }) {
   if (obstacle) return make("section", { className: "warning" }, make("b", {}, name), " ", obstacle);
   const tenant = ({ name, running, waiting, concurrency, rate }) => row(nameCell(name || "–"), cell(whole(running), "n"), cell(whole(waiting), "n"),
     cell([concurrency !== null && `${concurrency} at once`, rate].filter(Boolean).join(", ")));
   const permit = ({ run, operation, granted }) => row(cell(relative(run), "name"), cell(operation ?? "the whole run"), cell(when(granted)));
   const toggle = make("button", { className: "plain", onclick: () => changeQueue(paused ? "resume" : "pause", { queue: name }) }, paused ? "Resume" : "Pause");
   const facts = { limits: limits.says, declared: declared.says !== limits.says && declared.says,
-    permits: `${whole(running)} held, ${whole(waiting)} awaited, ${whole(granted)} granted in all` };
-  return make("section", { className: paused ? "queue warning" : "queue" }, toggle, make("b", {}, name), " ", paused ? make("span", { className: "badge note" }, "paused") : "",
+    permits: `${whole(running)} held, ${whole(waiting)} awaited, ${whole(granted)} granted in all`,
+    workers: task && (task.worker_count ? `${whole(task.worker_count)}, with ${counted(task.slots, "slot")}` : "none"),
+    backlog: task && (waiting ? `${counted(waiting, "task")}; the oldest has waited ${span(task.oldest_waiting_ms)}` : "none") };
+  const state = paused ? "paused" : task?.overdue ? `${whole(task.overdue)} overdue` : task && waiting && !task.worker_count ? "no worker" : "";
+  return make("section", { className: state ? "queue warning" : "queue" }, toggle, make("b", {}, name), " ", state && make("span", { className: "badge note" }, state),
     make("dl", {}, ...Object.entries(facts).flatMap(([heading, fact]) => fact ? [make("dt", {}, heading), make("dd", {}, fact)] : [])),
+    task?.worker_count ? workersTable(task) : "",
     make("div", { className: "half" }, table(["tenant", ">running", ">waiting", "limits"], tenants.map(tenant), "no tenant waits"),
       table(["held by", "operation", "since"], permits.map(permit), "no permit is held")));
+}
+
+function workersTable({ workers, worker_count }) {
+  const rows = workers.map(({ name, draining, slots, running, overdue, silent_ms }) => row(nameCell(name), draining ? cell("draining", "note") : cell("active"),
+    cell(whole(slots), "n"), cell(whole(running), "n"), cell(whole(overdue), overdue ? "n bad" : "n"), cell(`${span(silent_ms)} ago`, "n")));
+  if (worker_count > workers.length) rows.push(remark(`and ${whole(worker_count - workers.length)} more`));
+  return make("div", { className: "workers" }, table(["worker", "state", ">slots", ">running", ">overdue", ">last seen"], rows));
 }
 
 async function changeQueue(change, query) {

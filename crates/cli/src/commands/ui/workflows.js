@@ -13,6 +13,7 @@ async function runView(query) {
   const shown = await read("workflows/run", { limit: 100, ...query }), { run, input } = shown;
   const { schedule } = run, value = json => json && make("pre", {}, laidOut(json));
   const facts = Object.entries({ warning: run.warning && make("span", { className: "note" }, run.warning), label: run.label,
+    stopping: run.stopping && make("span", { className: "note" }, `waits for ${counted(run.stopping, "cancelled attempt")} to stop`),
     schedule: schedule?.line, next: schedule && (schedule.paused ? make("span", { className: "note" }, "paused") : when(schedule.next)),
     overlap: schedule?.overlap, "waits for": run.queue && queueLink(run.queue), parent: run.parent && relative(run.parent), started: when(run.started),
     build: shown.build && `${shown.build}${run.obstacle ? "" : run.strict ? ", strict rules" : ", lenient rules"}`,
@@ -48,14 +49,15 @@ function timeline(query, { run, entries, earlier, now: at, build: firstBuild }) 
   const sequel = (text, style) => row(make("td", { className: `text sequel ${style}`, colSpan: 7 }, text));
   let shownBuild = firstBuild;
   const rows = operations.flatMap(({ name, nth, sort, from, to, ended, due, failures, last_error, error, child, cancelling, value, target, build,
-    lost, queue, refused, voided }) => {
+    lost, queue, worker, refused, voided }) => {
     const deploy = build && build !== shownBuild ? [sequel(`─ build ${shownBuild = build}`, "faint")] : [];
     const state = voided ? "faint" : error || refused || !ended && failures ? "bad" : !ended ? "note" : "";
-    const tries = failures + lost + !!(ended || !due && !queue && !isPaused);
+    const tries = failures + lost + !!(ended || worker || !due && !queue && !isPaused);
     const bar = make("i", { className: `${state} ${ended ? "" : "open"} ${sort === "signal" ? "point" : ""}`,
       style: `left: ${share(from - first)}; width: ${share(to - from)}` });
     const notes = [target && `→ ${target}`, voided && "no longer counts: the run was resumed", refused && "refused, and nothing was committed",
-      lost && `${counted(lost, "attempt")} lost in a change of leader`, queue && `waits for a permit of ${queue}`,
+      lost && `${counted(lost, "attempt")} lost in a change of leader, or with a worker`, worker && `runs on the worker ${worker}`,
+      queue && (queue.startsWith("task:") ? `waits for a worker of ${queue.slice("task:".length)}` : `waits for a permit of ${queue}`),
       cancelling && "the child is cancelled", error ?? (last_error && `last error: ${last_error}`),
       due && !isPaused && `${sort === "sleep" ? "ends" : "next attempt"} in ${span(Math.max(0, Date.parse(due) - Date.parse(at)))}`].filter(Boolean);
     return [...deploy, row(make("td", { className: `name ${state}`, title: name }, `${voided ? "↺" : error || refused ? "✗" : ended ? "✓" : failures ? "!" : "…"} `, make("b", {}, name), nth ? ` #${nth + 1}` : ""),

@@ -2,11 +2,12 @@
 
 use clusterluck::control::{
     OperationInfo, PastRunInfo, PermitInfo, QueueInfo, QueueLimits, RunInfo, RunJournal, RunPage,
-    ScheduleInfo, TenantInfo,
+    ScheduleInfo, TenantInfo, WorkerInfo,
 };
 
 use super::list::why;
 use super::queues::{described, shown_rate};
+use super::tasks;
 use crate::clock::rfc_3339;
 use crate::commands::durable::documents::Json;
 use crate::render::json::{document, each};
@@ -76,6 +77,8 @@ document! {
         queue: Option<String>,
         /// If it is a schedule.
         schedule: Option<Schedule> = run.schedule.as_ref().map(Schedule::new),
+        /// Cancelled attempts of tasks and blocking steps that have not stopped yet. No operation begins meanwhile.
+        stopping: u64,
     }
 
     struct Schedule(schedule: &ScheduleInfo) {
@@ -128,7 +131,7 @@ document! {
         target: Option<String>,
         /// The build that began it.
         build: Option<String>,
-        /// Attempts that were lost with their node. They may have run, and are not among the `failures`.
+        /// Attempts that were lost with their node or worker. They may have run, and are not among the `failures`.
         lost: u32,
         /// The queue for whose permit it waits.
         queue: Option<String>,
@@ -136,6 +139,8 @@ document! {
         refused: bool = operation.is_refused,
         /// It no longer counts, because the run was resumed.
         voided: bool = operation.is_voided,
+        /// The worker that is running its task. A task that waits for a worker has the `queue` task:NAME.
+        worker: Option<String>,
     }
 
     /// workflow start, signal, accept, pause, run-now and overlap; with a key, also retry, cancel, terminate and delete
@@ -219,6 +224,45 @@ document! {
         tenants: Vec<Tenant> = each(&queue.tenants, Tenant::new),
         /// Up to 100 of those that are held.
         permits: Vec<Permit> = each(&queue.permits, Permit::new),
+        /// If it is the queue of a kind of tasks.
+        task: Option<Task> = queue.tasks.is_some().then(|| Task::new(queue)),
+    }
+
+    /// workflow tasks
+    struct Tasks { tasks: Vec<Task> }
+
+    /// workflow tasks, with a name
+    struct Task(queue: &QueueInfo) {
+        name: String = tasks::name(queue).to_owned(),
+        /// Why it cannot describe itself, as when no node declares it. Then its numbers are null.
+        obstacle: Option<String> = tasks::obstacle(queue).map(str::to_owned),
+        paused: bool = queue.is_paused,
+        /// Including draining workers.
+        worker_count: Option<u64> = queue.tasks.as_ref().map(|tasks| tasks.worker_count),
+        /// How many tasks the workers can run at once, without the draining ones.
+        slots: Option<u64> = queue.tasks.as_ref().map(|tasks| tasks.slots),
+        /// Attempts that are assigned to workers.
+        running: Option<u64> = queue.tasks.is_some().then_some(queue.running),
+        /// Attempts that wait for a worker or a limit.
+        waiting: Option<u64> = queue.tasks.is_some().then_some(queue.waiting),
+        /// The age of the oldest of those; 0 if none waits.
+        oldest_waiting_ms: Option<u64> = queue.tasks.as_ref().map(|tasks| tasks.oldest_ms.unwrap_or(0)),
+        /// Attempts that have ignored a timeout or a cancellation for a minute.
+        overdue: Option<u64> = queue.tasks.as_ref().map(|tasks| tasks.overdue),
+        /// Up to 100: those with overdue attempts, and then by name.
+        workers: Vec<Worker> = each(queue.tasks.iter().flat_map(|tasks| &tasks.workers), Worker::new),
+    }
+
+    struct Worker(worker: &WorkerInfo) {
+        /// It need not be unique.
+        name: String,
+        slots: u32,
+        running: u64,
+        overdue: u32,
+        /// It takes no further tasks.
+        draining: bool = worker.is_draining,
+        /// The time since its last heartbeat, to about a second.
+        silent_ms: u64,
     }
 
     struct Limits(limits: &QueueLimits) {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anstyle::Style;
 use clusterluck::control::{OperationInfo, RunInfo, RunPage};
+use clusterluck::workflow::TASK_PREFIX;
 use unicode_width::UnicodeWidthStr;
 
 use crate::commands::durable::continuation;
@@ -55,6 +56,9 @@ pub(super) fn why(run: &RunInfo, now_ms: u64) -> String {
     if let Some(reason) = run.obstacle.as_ref().or(run.reason.as_ref()) {
         return reason.clone();
     }
+    if run.stopping > 0 {
+        return format!("stopping {}", counted(run.stopping, "attempt"));
+    }
     if let Some(queue) = &run.queue {
         return format!("queue `{queue}`");
     }
@@ -70,6 +74,12 @@ pub(super) fn why(run: &RunInfo, now_ms: u64) -> String {
         return format!("`{}` failed {times}{next}: {}", failing.name, error.unwrap_or_default());
     }
     let awaited = |operation: &OperationInfo| match (operation.sort.as_str(), operation.due_ms) {
+        _ if operation.worker.is_some() => {
+            format!("`{}` on worker `{}`", operation.name, operation.worker.as_deref().unwrap_or_default())
+        }
+        _ if operation.queue.as_ref().is_some_and(|queue| queue.starts_with(TASK_PREFIX)) => {
+            format!("`{}` waits for a worker", operation.name)
+        }
         _ if operation.queue.is_some() => {
             format!("`{}` in queue `{}`", operation.name, operation.queue.as_deref().unwrap_or_default())
         }

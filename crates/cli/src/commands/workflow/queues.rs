@@ -7,8 +7,8 @@ use clap::{ArgGroup, Args};
 use clusterluck::control::{self, QueueChange, QueueInfo, QueueLimits};
 use clusterluck::netkernel::input::time;
 
-use super::documents;
 use super::list::between;
+use super::{documents, tasks};
 use crate::client::Session;
 use crate::commands::durable::ask;
 use crate::output::Answer;
@@ -85,13 +85,15 @@ fn state(queue: &QueueInfo) -> Cell {
     }
 }
 
-fn text(queue: &QueueInfo) -> String {
+pub(super) fn text(queue: &QueueInfo) -> String {
     let paused = if queue.is_paused { format!("  {NOTE}paused{NOTE:#}") } else { String::new() };
     let [running, waiting, granted] = [queue.running, queue.waiting, queue.granted].map(count);
     let facts = [
         Some(("limits", described(&queue.limits))),
         (queue.declared != queue.limits).then(|| ("declared", described(&queue.declared))),
         Some(("permits", format!("{running} held, {waiting} awaited, {granted} granted in all"))),
+        queue.tasks.as_ref().map(|info| ("workers", tasks::capacity(info))),
+        queue.tasks.as_ref().map(|info| ("backlog", tasks::backlog(queue.waiting, info))),
     ];
     let mut text = format!("{STRONG}{}{STRONG:#}{paused}\n", printable(&queue.name));
     text.extend(
@@ -118,6 +120,7 @@ fn text(queue: &QueueInfo) -> String {
             (permit.operation.as_deref().unwrap_or("-"), between(permit.granted_ms, queue.now_ms));
         permits.whole_row([(&permit.run).into(), operation.into(), name(&permit.tenant), age.into()]);
     }
+    text.extend(queue.tasks.as_ref().map(tasks::workers));
     text.extend((!queue.tenants.is_empty()).then(|| format!("\n{tenants}")));
     text.extend((!queue.permits.is_empty()).then(|| format!("\n{permits}")));
     text

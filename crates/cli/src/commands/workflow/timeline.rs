@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anstyle::Style;
 use clusterluck::control::{OperationInfo, RunInfo, RunJournal, ScheduleInfo};
+use clusterluck::workflow::TASK_PREFIX;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use super::list::{between, plain_width, status, style};
@@ -64,6 +65,8 @@ fn facts(RunJournal { run, input, now_ms, build, .. }: &RunJournal, columns: usi
         false => schedule.next_ms.map(|ms| format!("{}, in {}", in_utc(ms), between(*now_ms, ms))),
     });
     let restarts = (run.restarts > 0).then(|| counted(run.restarts, "time"));
+    let stopping = (run.stopping > 0)
+        .then(|| format!("waits for {} to stop", counted(run.stopping, "cancelled attempt")));
     let rules = if run.is_strict { "strict" } else { "lenient" };
     let build = build
         .as_ref()
@@ -77,6 +80,7 @@ fn facts(RunJournal { run, input, now_ms, build, .. }: &RunJournal, columns: usi
         ("next", next, 1),
         ("overlap", schedule.map(|schedule| schedule.overlap.clone()), 1),
         ("queue", run.queue.as_ref().map(|queue| format!("waits for a permit of `{queue}`")), 2),
+        ("stopping", stopping, 2),
         ("label", run.label.clone(), 2),
         ("parent", run.parent.clone(), REASON_LINES_MAX),
         ("started", run.started_ms.map(at), 1),
@@ -124,6 +128,7 @@ fn table(run: &RunInfo, operations: &[&OperationInfo], axis: Axis, columns: usiz
         let took_ms = axis.end_of(operation).saturating_sub(operation.began_ms);
         // A pending operation of a paused run is not being tried, and neither is one that waits for its next attempt.
         let is_tried = operation.ended_ms.is_some()
+            || operation.worker.is_some()
             || operation.due_ms.is_none() && operation.queue.is_none() && status(run) != "paused";
         let tries = match operation.sort.as_str() {
             "step" | "transaction" => {
@@ -175,11 +180,16 @@ fn notes(shown: &RunJournal, operation: &OperationInfo, shows_values: bool) -> V
             BAD,
         ),
         (
-            (operation.lost > 0)
-                .then(|| format!("{} lost in a change of leader", counted(operation.lost.into(), "attempt"))),
+            (operation.lost > 0).then(|| {
+                format!(
+                    "{} lost in a change of leader, or with a worker",
+                    counted(operation.lost.into(), "attempt")
+                )
+            }),
             NOTE,
         ),
-        (operation.queue.as_ref().map(|queue| format!("waits for a permit of `{queue}`")), FAINT),
+        (operation.queue.as_deref().map(awaited), FAINT),
+        (operation.worker.as_ref().map(|worker| format!("runs on the worker `{worker}`")), FAINT),
         (
             last_error.as_ref().filter(|_| error.is_none()).map(|error| format!("last error: {error}")),
             if ended_ms.is_some() { FAINT } else { BAD },
@@ -200,6 +210,13 @@ fn notes(shown: &RunJournal, operation: &OperationInfo, shows_values: bool) -> V
         ),
     ];
     notes.into_iter().filter_map(|(note, style)| Some((note?, style))).collect()
+}
+
+fn awaited(queue: &str) -> String {
+    match queue.strip_prefix(TASK_PREFIX) {
+        Some(task) => format!("waits for a worker of `{task}`"),
+        None => format!("waits for a permit of `{queue}`"),
+    }
 }
 
 /// The time that the bars span.

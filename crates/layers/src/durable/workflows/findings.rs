@@ -7,7 +7,7 @@ use std::time::Duration;
 use control::metrics::{Kind, Metric, Sample, metric, number};
 use control::{CheckWorkflows, Failure, Finding, NodeStatus, OperationInfo, RunInfo, Severity};
 use durable::{Error, KindInfo, Problem};
-use workflow::{KIND_PREFIX, PAUSED_REMINDER, QUEUE_PREFIX, Status, WARNING_INDEX, Warning};
+use workflow::{KIND_PREFIX, PAUSED_REMINDER, QUEUE_PREFIX, Status, TASK_PREFIX, WARNING_INDEX, Warning};
 
 use super::list::{Rows, Section, rows};
 use super::{now_ms, since_1970_ms, stuck};
@@ -59,8 +59,10 @@ impl Paused {
                 more => (format!(" and at least {more} more"), command("retry", &[kind])),
             };
             let problem = format!("has paused its run {key:?}{others}: {reason:?}");
-            let advice =
-                format!("see {}; fix the cause, and run {advice} or deploy", command("show", &[kind, key]));
+            let advice = format!(
+                "see {}; fix the cause, and run {advice} or deploy the nodes",
+                command("show", &[kind, key])
+            );
             Some(finding("workflow-paused", Severity::Fault, [kind, key], problem, &advice))
         })
     }
@@ -202,7 +204,10 @@ fn warning(kind: &str, latest: &[Warned]) -> Option<Finding> {
 fn retried_for_long(run: &RunInfo, now_ms: u64) -> Option<&OperationInfo> {
     run.pending.iter().find(|operation| {
         let age = Duration::from_millis(now_ms.saturating_sub(operation.began_ms));
-        operation.failures >= MANY_FAILURES || operation.failures > 1 && age >= LONG
+        // The age of a task includes its backlog and its present attempt, and either may take hours.
+        let is_task_under_way = operation.worker.is_some()
+            || operation.queue.as_ref().is_some_and(|queue| queue.starts_with(TASK_PREFIX));
+        operation.failures >= MANY_FAILURES || operation.failures > 1 && age >= LONG && !is_task_under_way
     })
 }
 
@@ -250,6 +255,18 @@ mod tests {
             command("show", &["orders", "-it's $x"]),
             r"`clusterluck workflow show -- orders '-it'\''s $x'`"
         );
+    }
+
+    #[test]
+    fn a_long_attempt_of_a_task_is_reported_only_after_many_failures() {
+        for (failures, is_reported) in [(2, false), (10, true)] {
+            let mut operation = OperationInfo::default();
+            operation.failures = failures;
+            operation.worker = Some("gpu-1".to_owned());
+            let mut run = RunInfo::default();
+            run.pending.push(operation);
+            assert_eq!(retried_for_long(&run, 3_600_000).is_some(), is_reported);
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub(super) fn run_info(kind: &str, key: &str, summary: Summary) -> RunInfo {
     (info.kind, info.key, info.status) = (kind.to_owned(), key.to_owned(), Some(summary.status.to_string()));
     info.is_strict = summary.is_strict();
     info.is_acceptable = summary.is_acceptable;
+    info.stopping = summary.stopping;
     info.warning = summary.warning.map(|warning| warning.text);
     (info.label, info.started_ms, info.ended_ms) =
         (summary.label, Some(summary.started_ms), summary.ended_ms);
@@ -52,6 +53,7 @@ fn pending_info((name, pending): (String, Pending)) -> OperationInfo {
     info.target = pending.target().map(str::to_owned);
     info.build = pending.build().map(str::to_owned);
     info.is_cancelling = pending.is_cancelling();
+    info.worker = pending.worker().map(str::to_owned);
     (info.lost, info.queue) = (pending.lost_attempts(), pending.queue().map(str::to_owned));
     (info.name, info.nth, info.sort) = (name, pending.nth, pending.sort.to_string());
     (info.began_ms, info.due_ms, info.child) =

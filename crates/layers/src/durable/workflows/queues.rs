@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use workflow::{Error, Limits, Permit, QUEUE_PREFIX, QueueHandle, QueueSummary, Rate, TenantSummary};
 
 use super::info::unprefixed;
-use super::now_ms;
+use super::{now_ms, tasks};
 use crate::durable::DurableLayer;
 use crate::durable::names::{self, invalid};
 
@@ -98,5 +98,6 @@ fn queue_info(name: &str, summary: QueueSummary) -> QueueInfo {
     (info.running, info.waiting, info.granted) = (summary.running, summary.waiting, summary.granted);
     info.tenants = summary.tenants.into_iter().map(tenant).collect();
     info.permits = summary.permits.into_iter().map(permit).collect();
+    info.tasks = summary.tasks.map(tasks::info);
     info
 }

@@ -12,7 +12,7 @@ use workflow::{
 };
 
 use super::findings::{CHECKED_MAX, command, quoted};
-use super::now_ms;
+use super::{now_ms, tasks};
 
 /// Why something is stuck, and what to do.
 struct Cause {
@@ -21,11 +21,20 @@ struct Cause {
     advice: String,
 }
 
-pub(super) async fn queue(store: &Caller, name: &str) -> Option<Finding> {
-    let queue = in_time(QueueHandle::new(store, name).describe()).await?.ok()?;
-    let Cause { severity, problem, advice } = cause_of_queue(store, name, &queue).await?;
-    let problem = format!("has runs that wait, and {problem}");
-    Some(Finding::new("queue-stuck", severity, &format!("the queue `{name}`"), problem, &advice))
+pub(super) async fn queue(store: &Caller, name: &str) -> Vec<Finding> {
+    let Some(queue) = describe_queue(store, name).await else { return Vec::new() };
+    let mut findings = tasks::findings(name, &queue);
+    if let Some(Cause { severity, problem, advice }) = cause_of_queue(store, name, &queue).await {
+        let problem = format!("has runs that wait, and {problem}");
+        findings.push(Finding::new(
+            "queue-stuck",
+            severity,
+            &format!("the queue `{name}`"),
+            problem,
+            &advice,
+        ));
+    }
+    findings
 }
 
 async fn cause_of_queue(store: &Caller, name: &str, queue: &QueueSummary) -> Option<Cause> {
@@ -37,14 +46,16 @@ async fn cause_of_queue(store: &Caller, name: &str, queue: &QueueSummary) -> Opt
         let advice = format!("end the pause with {}", command("queue --resume", &[name]));
         return Some(Cause { severity: Severity::Warning, problem: "is paused".to_owned(), advice });
     }
+    // A task may take hours. It has a timeout, and `task-overdue` reports an attempt that ignores it.
+    let permits: &[Permit] = if queue.tasks.is_some() { &[] } else { &queue.permits };
     if is_full(queue.running, queue.limits.concurrency) {
         let raise = command(&format!("queue --concurrency {}", queue.running + 1), &[name]);
-        return cause_of_limit(store, queue.running, Vec::from_iter(&queue.permits), &raise).await;
+        return cause_of_limit(store, queue.running, Vec::from_iter(permits), &raise).await;
     }
     let full = queue.tenants.iter().filter(|one| one.waiting > 0 && is_full(one.running, one.concurrency));
     for tenant in Vec::from_iter(full.take(TENANTS_MAX)) {
         let action = format!("queue --tenant={} --concurrency {}", quoted(&tenant.name), tenant.running + 1);
-        let permits = Vec::from_iter(queue.permits.iter().filter(|permit| permit.tenant == tenant.name));
+        let permits = Vec::from_iter(permits.iter().filter(|permit| permit.tenant == tenant.name));
         if let Some(cause) = cause_of_limit(store, tenant.running, permits, &command(&action, &[name])).await
         {
             return Some(Cause {
@@ -74,7 +85,11 @@ async fn cause_of_limit(
         return cause_of_pause(&paused);
     }
     let (kind, key) = kind_and_key(&permits.first()?.run)?;
-    (age(permits.last()?.granted_ms) >= LONG).then(|| Cause {
+    if age(permits.last()?.granted_ms) < LONG {
+        return None;
+    }
+    let is_busy = matches!(describe(store, kind, key).await, Some(Ok(run)) if awaits_attempt(&run));
+    (!is_busy).then(|| Cause {
         severity: Severity::Warning,
         problem: format!("has had the same holders for over an hour, such as the run {key:?} of `{kind}`"),
         advice: format!("see {}; end that run, or add a permit with {raise}", command("show", &[kind, key])),
@@ -93,9 +108,9 @@ async fn lost_request_of(store: &Caller, kind: &str, key: &str) -> Option<Findin
     let of_step = run.pending.values().find_map(|pending| Some((pending.queue()?, pending.began_ms)));
     let awaited = run.queue.as_deref().map(|queue| (queue, run.started_ms)).or(of_step);
     let (name, _) = awaited.filter(|(_, since_ms)| age(*since_ms) >= DELIVERY)?;
-    let queue = in_time(QueueHandle::new(store, name).describe()).await?.ok()?;
+    let queue = describe_queue(store, name).await?;
     // It may have got its permit meanwhile.
-    if queue.waiting > 0 || describe(store, kind, key).await?.ok()? != run {
+    if may_know(&queue, kind, key) || describe(store, kind, key).await?.ok()? != run {
         return None;
     }
     let problem = format!("does not know that the run {key:?} of `{kind}` waits for it");
@@ -103,6 +118,18 @@ async fn lost_request_of(store: &Caller, kind: &str, key: &str) -> Option<Findin
     let finding =
         Finding::new("queue-stuck", Severity::Fault, &format!("the queue `{name}`"), problem, &advice);
     Some(finding.about(&[KIND_PREFIX, kind].concat(), key))
+}
+
+/// The ticket of a task is granted to a worker. Its run learns that only when the worker begins, which a dead one never does.
+fn may_know(queue: &QueueSummary, kind: &str, key: &str) -> bool {
+    let is_listed = queue.permits.iter().any(|permit| kind_and_key(&permit.run) == Some((kind, key)));
+    let has_unlisted = queue.running > queue.permits.len() as u64;
+    queue.waiting > 0 || queue.tasks.is_some() && (is_listed || has_unlisted)
+}
+
+/// Whether a worker has its task, or an attempt is stopping. Either ends without an operator, or has a finding of its own.
+fn awaits_attempt(run: &Summary) -> bool {
+    run.stopping > 0 || run.pending.values().any(|pending| pending.worker().is_some())
 }
 
 pub(super) async fn schedules(store: &Caller, kind: &str) -> Vec<Finding> {
@@ -139,7 +166,7 @@ async fn cause_of_schedule(store: &Caller, kind: &str, key: &str) -> Option<Caus
     let skipped = timetable.past.iter().rev().take_while(|past| past.key.is_none()).count();
     match describe(store, kind, open).await? {
         Ok(run) if !run.status.has_ended() => {
-            (skipped >= SKIPS_MIN && age(run.started_ms) >= LONG).then(|| Cause {
+            (skipped >= SKIPS_MIN && age(run.started_ms) >= LONG && !awaits_attempt(&run)).then(|| Cause {
                 severity: Severity::Warning,
                 problem: format!("keeps skipping its times, because its run {open:?} has not ended"),
                 advice: format!(
@@ -217,6 +244,10 @@ async fn describe(store: &Caller, kind: &str, key: &str) -> Option<Result<Summar
     in_time(Workflows::<Value, Value>::new(store, kind).key(key).describe()).await
 }
 
+pub(super) async fn describe_queue(store: &Caller, name: &str) -> Option<QueueSummary> {
+    in_time(QueueHandle::new(store, name).describe()).await?.ok()
+}
+
 /// A call to a kind that no node runs would take all of `doctor`'s time.
 async fn in_time<T>(call: impl Future<Output = T>) -> Option<T> {
     tokio::time::timeout(CALL_TIMEOUT, call).await.ok()
@@ -244,3 +275,25 @@ const SKIPS_MIN: usize = 2;
 const LONG: Duration = Duration::from_secs(3_600);
 /// A request has reached its queue by then.
 const DELIVERY: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use workflow::TaskSummary;
+
+    use super::*;
+
+    #[test]
+    fn a_task_that_its_worker_has_not_begun_is_no_lost_request() {
+        let mut permit = Permit::default();
+        permit.run = format!("{KIND_PREFIX}uploads/1");
+        let mut queue = QueueSummary::default();
+        queue.permits.push(permit);
+        queue.running = 1;
+        assert!(!may_know(&queue, "uploads", "1"), "a step gets its grant itself");
+        queue.tasks = Some(TaskSummary::default());
+        assert!(may_know(&queue, "uploads", "1"));
+        assert!(!may_know(&queue, "uploads", "2"));
+        queue.running = 2;
+        assert!(may_know(&queue, "uploads", "2"));
+    }
+}
