@@ -25,7 +25,8 @@ pub(super) fn build(root: &Path, name: &str) -> Result<PathBuf> {
 pub(super) fn build_speed(root: &Path) -> Result<PathBuf> {
     let package = LATEST.tree(root)?.join("bench/speed");
     fs::create_dir_all(&package).with_context(|| format!("creating {}", package.display()))?;
-    let sources = ["src", "Cargo.toml", "Cargo.lock"].map(|name| root.join("bench/cluster").join(name));
+    let sources =
+        ["src", "peers", "Cargo.toml", "Cargo.lock"].map(|name| root.join("bench/cluster").join(name));
     cargo::run(Command::new("cp").arg("-Rp").args(sources).arg(&package))?;
     let manifest = package.join("Cargo.toml");
     fs::write(&manifest, without_unreleased(&fs::read_to_string(&manifest)?))
