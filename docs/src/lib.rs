@@ -44,6 +44,7 @@ page!(operations, "/pages/operations.md");
 page!(own_layer, "/pages/own-layer.md");
 page!(python, "/pages/python.md");
 page!(queues, "/pages/queues.md");
+page!(workers, "/pages/workers.md");
 page!(replay, "/pages/replay.md");
 page!(replay_rules, "/pages/replay-rules.md");
 page!(resume_rules, "/pages/resume-rules.md");
