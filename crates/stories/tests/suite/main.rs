@@ -13,4 +13,5 @@ mod operations;
 mod overdue;
 mod seeds;
 mod upkeep;
+mod workers;
 mod workflows;

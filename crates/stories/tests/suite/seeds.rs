@@ -2,7 +2,7 @@
 
 use clusterluck::sim::{Fault, Faults, SECOND, Summary};
 use stories::harness::{SPLITTING_SEED, Stage, Story, app, open};
-use stories::{archive, bank, collections, operations, transactions, upkeep, workflows};
+use stories::{archive, bank, collections, operations, transactions, upkeep, workers, workflows};
 
 /// A failure is not minimised, which would take minutes. The program `world` does that.
 #[track_caller]
@@ -89,6 +89,15 @@ fn queues_resumes_and_deletions_keep_every_promise() {
 }
 
 #[test]
+fn tasks_keep_every_promise_while_their_workers_die() {
+    let summary = one_seed(workers::STORY, Faults::all().each_once(), SEED);
+    assert!(summary.faults.len() > Fault::KINDS.len() / 2, "{summary}");
+    for branch in ["a worker is lost with a ticket", "a task that ends its workers is held back"] {
+        assert!(!summary.unreached().contains(&branch), "{branch}");
+    }
+}
+
+#[test]
 fn stores_that_are_restored_from_a_failing_archive_keep_every_promise_through_splits() {
     let mut summary = Summary::default();
     for seed in SPLITTING_SEED..SPLITTING_SEED + SEEDS_MAX {
@@ -136,6 +145,6 @@ fn the_harness_finds_a_store_that_does_not_heal_and_a_branch_that_is_not_reached
     assert_eq!(summary.unreached(), ["no such branch"]);
 }
 
-/// It shrinks the limits, has the most shards, mixes builds, and has true clocks.
+/// It shrinks the limits, has the most shards, mixes builds, and has a deadly task and true clocks.
 const SEED: u64 = 3;
 const SEEDS_MAX: u64 = 80;
