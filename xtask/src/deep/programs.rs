@@ -71,5 +71,5 @@ const REPORTED: [(&str, &str); 7] = [
     ("paused", "pauses"),
     ("refusal", "refusals"),
 ];
-/// A seed has 80 programs.
+/// A seed has 100 programs.
 const SEEDS_A_ROUND: u64 = 25;

@@ -6,8 +6,9 @@ use durable::Value;
 use sim::SECOND;
 use workflow::{Error, Retry, Status, Workflow, Workflows};
 
-use super::builds::through_a_backup;
+use super::builds::{Site, empty_backup, shards, through_a_backup};
 use super::flows::*;
+use super::one_seed::in_a_world;
 
 async fn waiting(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
     ran.step(&wf, "first").await?;
@@ -145,8 +146,9 @@ fn a_changed_type_or_a_missing_kind_holds_a_run_until_the_rollback() {
     });
 }
 
+/// No step counts deaths at that version.
 #[test]
-fn a_step_during_which_the_process_keeps_ending_is_held_back_and_reported() {
+fn at_version_3_a_run_whose_process_keeps_ending_is_delayed_and_reported() {
     async fn deadly(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         let work = |_| async {
             pass(if ran.note("deadly") <= 6 { 50 } else { 0 }).await;
@@ -154,7 +156,10 @@ fn a_step_during_which_the_process_keeps_ending_is_held_back_and_reported() {
         };
         wf.step("deadly", work).await
     }
-    on_flows(1, deadly, defaults, async |site, ran| {
+    in_a_world(async |world| {
+        let ran = Ran::default();
+        let program = (build(&ran, deadly, defaults), shards(2).hold_version(true));
+        let site = Site::start(&world, 1, program, Some(empty_backup(3).into())).await?;
         site.with(async |store| run(&store, "a").start(&0).await).await?;
         for attempts in 1..=6 {
             while ran.all().len() < attempts {
@@ -181,7 +186,7 @@ fn a_restored_backup_continues_a_step_that_was_running() {
         wf.step("slow", work).await
     };
     let build = build(&Ran::default(), slow, defaults);
-    let fill = async |site: Arc<super::builds::Site>| {
+    let fill = async |site: Arc<Site>| {
         site.with(async |store| run(&store, "a").start(&0).await).await?;
         site.world.run_for(SECOND).await;
         Ok(())

@@ -33,6 +33,8 @@ struct Class {
     builds: &'static str,
     /// The store is held there. Two of three seeds raise its version when the node restarts.
     begins_at_version_3: bool,
+    /// Two of three steps are tasks, on a worker inside the node.
+    has_tasks: bool,
     operating: Operating,
     cancels: bool,
     may_pause: bool,
@@ -69,6 +71,7 @@ const ORDINARY: Class = Class {
     specials: &[Select, Gather, WideJoin, Budget, Rotate, Sorted, DroppedChild],
     builds: "AAA",
     begins_at_version_3: false,
+    has_tasks: false,
     operating: Operating::Never,
     cancels: false,
     may_pause: false,
@@ -171,6 +174,11 @@ fn deploys_that_would_harm_a_run_pause_it() {
 #[test]
 fn operated_programs_are_right_through_crashes() {
     check(Class { specials: &[Switched], ..OPERATED });
+}
+
+#[test]
+fn operated_programs_with_tasks_are_right_through_crashes() {
+    check(Class { has_tasks: true, figures: &["completed", "resume", "task"], ..OPERATED });
 }
 
 #[test]

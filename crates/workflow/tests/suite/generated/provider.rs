@@ -10,8 +10,9 @@ use durable::names::Server;
 use futures_util::future::select;
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
-use sim::SECOND;
-use workflow::names::Flow;
+use sim::{SECOND, World};
+use worker::Worker;
+use workflow::names::{Flow, Task};
 use workflow::{Failure, Operation, Workflow};
 
 use super::ledger::{Event, Ledger, Receipt};
@@ -20,6 +21,8 @@ use super::program::{Outage, Symptom};
 pub(super) const BOOKS: Server<Book> = Server::named("books");
 pub(super) const ERRANDS: Flow<Request, ()> = Flow::named("errands");
 pub(super) const MAILBOXES: Flow<String, ()> = Flow::named("mailboxes");
+/// With the milliseconds that the provider takes.
+pub(super) const REQUESTS: Task<(Request, u64), Reply> = Task::named("requests");
 
 /// It repeats its answer to a known idempotency key.
 #[derive(Default)]
@@ -189,6 +192,16 @@ impl Provider {
 pub(super) fn step(wf: &Workflow, name: String, request: Request, time_ms: u64) -> Operation<'_, Reply> {
     let provider = wf.resource::<Arc<Provider>>();
     wf.step(name, move |step| provider.serve(request.clone(), step.idempotency_key().to_owned(), ms(time_ms)))
+}
+
+/// Its tasks do what a [`step`] does.
+pub(super) fn worker(provider: &Arc<Provider>) -> Worker {
+    let provider = Arc::clone(provider);
+    Worker::new().slots(16).task(REQUESTS, move |(request, time_ms), attempt| {
+        World::current().unwrap().sometimes(true, "task");
+        let provider = Arc::clone(&provider);
+        async move { provider.serve(request, attempt.idempotency_key().to_owned(), ms(time_ms)).await }
+    })
 }
 
 /// A run that another one starts.

@@ -14,7 +14,7 @@ use super::case::{Case, Launch, Life};
 use super::execution::{Code, FLOWS, JOBS, PARTS, QUEUED_FLOWS, STEP_QUEUE, interpret, job};
 use super::operator::Tenant;
 use super::program::Program;
-use super::provider::{BOOKS, Customer, ERRANDS, MAILBOXES, Provider, errand, mailbox, ms};
+use super::provider::{BOOKS, Customer, ERRANDS, MAILBOXES, Provider, REQUESTS, errand, mailbox, ms, worker};
 use super::{Class, Operating};
 use crate::builds::{Build, Site, empty_backup, shards};
 
@@ -47,7 +47,7 @@ async fn simulate(world: World, class: Class) -> sim::Result {
     let runs_a_tenant = if class.operating != Operating::Never && world.seed() == 0 { 2 } else { 4 };
     let programs = programs(class, class.tenants * runs_a_tenant, &mut random);
     let provider = Arc::<Provider>::default();
-    let mut builds = class.builds.chars().map(|letter| build(letter, &programs, &provider));
+    let mut builds = class.builds.chars().map(|letter| build(letter, class, &programs, &provider));
     let settings = shards(1).hold_version(class.begins_at_version_3);
     let backup = class.begins_at_version_3.then(|| empty_backup(3).into());
     let site = Site::start(&world, 1, (builds.next().unwrap(), settings), backup).await?;
@@ -139,9 +139,10 @@ fn tenants(
     tenants
 }
 
-fn build(letter: char, programs: &[Arc<Program>], provider: &Arc<Provider>) -> Build {
-    let code = Code { programs: programs.to_vec(), is_new: letter == 'B' };
+fn build(letter: char, class: Class, programs: &[Arc<Program>], provider: &Arc<Provider>) -> Build {
+    let code = Code { programs: programs.to_vec(), is_new: letter == 'B', has_tasks: class.has_tasks };
     let resources = Resources::default().with(Arc::clone(provider)).with(code);
+    let provider = Arc::clone(provider);
     Arc::new(move |app| {
         let node = &app.member;
         let interpreter =
@@ -152,6 +153,10 @@ fn build(letter: char, programs: &[Arc<Program>], provider: &Arc<Provider>) -> B
         JOBS.declare(node, Kind::new(job).resources(&resources).check_replay(false))?;
         ERRANDS.declare(node, Kind::new(errand).resources(&resources).check_replay(false))?;
         MAILBOXES.declare(node, Kind::new(mailbox).resources(&resources).check_replay(false))?;
+        if class.has_tasks {
+            REQUESTS.declare(node, Limits::new())?;
+            worker(&provider).start(&app.store)?.detach();
+        }
         PARTS.declare(node, interpreter())?;
         QUEUED_FLOWS.declare(node, interpreter().queue(RUN_QUEUE))?;
         Ok(FLOWS.declare(node, interpreter())?)

@@ -11,10 +11,12 @@ use workflow::names::{Flow, Queue};
 use workflow::{Failure, Operation, Workflow};
 
 use super::hazards::Shuffled;
-use super::{Done, Execution, Place};
+use super::{Code, Done, Execution, Place};
 use crate::generated::ledger::Receipt;
 use crate::generated::program::{Leaf, Outage, Pairing, Symptom, Wrapping};
-use crate::generated::provider::{self, BOOKS, BookMethods, ERRANDS, MAILBOXES, Reply, Request, ms};
+use crate::generated::provider::{
+    self, BOOKS, BookMethods, ERRANDS, MAILBOXES, REQUESTS, Reply, Request, ms,
+};
 
 pub(crate) const JOBS: Flow<Job, Reply> = Flow::named("jobs");
 pub(crate) const STEP_QUEUE: Queue = Queue::named("steps");
@@ -62,7 +64,8 @@ impl<'a> Place<'a> {
                 .await
             }
             Leaf::Queued => {
-                let step = self.act(name.clone(), vec![label.clone()], 100).queue(STEP_QUEUE);
+                let step = provider::step(wf, name.clone(), self.request(vec![label.clone()]), 100);
+                let step = self.with_input(step).queue(STEP_QUEUE);
                 self.effect(&name, label, step.boxed()).await.map(drop)
             }
             Leaf::Call => self.call(name, label.clone(), &label).await,
@@ -105,7 +108,7 @@ impl<'a> Place<'a> {
 
     /// A step without an undo action.
     pub(super) fn act(&self, name: String, labels: Vec<String>, time_ms: u64) -> Operation<'a, Reply> {
-        self.with_input(provider::step(self.execution.wf, name, self.request(labels), time_ms))
+        self.with_input(self.step_or_task(name, self.request(labels), time_ms))
     }
 
     /// Awaits a step or a child with the node's undo action, and goes on with its receipt.
@@ -129,7 +132,7 @@ impl<'a> Place<'a> {
     async fn send_value(&self, suffix: &str, value: u64) -> Result<(), Failure> {
         let label = self.label(suffix);
         let request = Request { value, ..self.request(vec![label.clone()]) };
-        let step = provider::step(self.execution.wf, self.name(suffix), request, 100).input(&(&label, value));
+        let step = self.step_or_task(self.name(suffix), request, 100).input(&(&label, value));
         let reply = self.effect(&self.name(suffix), label, step.boxed()).await?;
         self.execution.complain_if(reply.value != value, "the function has got the result for another value");
         Ok(())
@@ -277,12 +280,18 @@ impl<'a> Place<'a> {
     }
 
     pub(super) fn undo_step(&self, name: &str, labels: Vec<String>) -> Operation<'a, Reply> {
-        self.with_input(provider::step(
-            self.execution.wf,
-            format!("undo {name}"),
-            self.undo_request(labels),
-            0,
-        ))
+        self.with_input(self.step_or_task(format!("undo {name}"), self.undo_request(labels), 0))
+    }
+
+    /// An operation and its undo action choose independently.
+    fn step_or_task(&self, name: String, request: Request, time_ms: u64) -> Operation<'a, Reply> {
+        let wf = self.execution.wf;
+        let choice = if request.is_undo { self.node.seed >> 32 } else { self.node.seed >> 16 };
+        if wf.resource::<Code>().has_tasks && !choice.is_multiple_of(3) {
+            wf.task(name, REQUESTS, &(request, time_ms))
+        } else {
+            provider::step(wf, name, request, time_ms)
+        }
     }
 
     fn with_input<'b, T>(&self, step: Operation<'b, T>) -> Operation<'b, T> {

@@ -28,6 +28,7 @@ pub(super) const PARTS: Flow<Order, Results> = Flow::named("parts");
 pub(super) struct Code {
     pub(super) programs: Vec<Arc<Program>>,
     pub(super) is_new: bool,
+    pub(super) has_tasks: bool,
 }
 
 #[derive(Serialize, Deserialize)]
