@@ -26,7 +26,6 @@
 use std::time::Duration;
 
 pub use ::worker::{Attempt, Failure, Running, StartError, Task, Unfinished, Worker};
-use thiserror::Error;
 
 use crate::client::{self, Client, ConnectError};
 
@@ -39,7 +38,7 @@ pub struct Connected {
 }
 
 /// Why a worker has not started, or has not drained.
-#[derive(Debug, Error)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// It has a wrong setting, and has taken no task.

@@ -61,7 +61,15 @@ impl Code {
         let running = async {
             let outcome = self.contain_panic(attempt).await;
             attempt.activity().rest().await;
-            outcome.inspect_err(|failure| trace::fail_current("failed", failure.message()))
+            outcome.inspect_err(|failure| {
+                trace::fail_current("failed", failure.message());
+                tracing::warn!(
+                    run = attempt.run(),
+                    operation = attempt.operation(),
+                    error = failure.message(),
+                    "an attempt of a task has no result"
+                );
+            })
         };
         trace::span(trace::decode(&attempt.assignment().trace), "workflow task", attempt.operation(), running)
             .await

@@ -102,6 +102,7 @@ impl Poller {
 
     async fn poll_until_drained(self: &Arc<Self>) {
         let task = &self.kind.name;
+        tracing::info!(task, slots = self.kind.slots, "the worker polls for a task");
         let mut failures = 0_u32;
         loop {
             let next = Instant::now() + POLL_PERIOD;

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{self, error::TrySendError};
 
 use crate::execution::activity::{Activity, withdrawn};
-use crate::execution::runtime::isolated;
+use crate::execution::runtime::{isolated, lower_priority_of_thread};
 use crate::execution::step::Step;
 use crate::format::failure::Failure;
 use crate::format::payload::Payload;
@@ -86,7 +86,10 @@ pub fn on_thread<T: Send + 'static>(
 ) -> impl Future<Output = Result<T, Failure>> {
     let span = tracing::Span::current();
     let trace = trace::capture();
-    let work = move || span.in_scope(|| trace.within(|| catch_unwind(AssertUnwindSafe(work))));
+    let work = move || {
+        lower_priority_of_thread();
+        span.in_scope(|| trace.within(|| catch_unwind(AssertUnwindSafe(work))))
+    };
     let thread = isolated(|| host::blocking(work));
     async { thread.await?.unwrap_or_else(|panic| resume_unwind(panic)) }
 }

@@ -18,6 +18,18 @@ pub(crate) fn can_isolate() -> bool {
     runtime().is_some()
 }
 
+/// Lets the store's threads have the cores first. Only Linux has a priority for each thread, and child processes inherit it.
+pub(crate) fn lower_priority_of_thread() {
+    #[cfg(target_os = "linux")]
+    if std::thread::current().name() == Some(THREAD_NAME) {
+        /// About a tenth of a normal thread's share.
+        const NICENESS: i32 = 10;
+        if rustix::process::getpriority_process(None).is_ok_and(|niceness| niceness < NICENESS) {
+            let _a_sandbox_may_forbid_it = rustix::process::setpriority_process(None, NICENESS);
+        }
+    }
+}
+
 fn runtime() -> Option<&'static Runtime> {
     static RUNTIME: OnceLock<Option<Runtime>> = OnceLock::new();
     let current = Handle::try_current()
@@ -29,7 +41,7 @@ fn runtime() -> Option<&'static Runtime> {
 fn build(threads_of_program: usize) -> Option<Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     Builder::new_multi_thread()
-        .thread_name("workflow-steps")
+        .thread_name(THREAD_NAME)
         .worker_threads(threads_of_program.max(cores))
         .thread_stack_size(STACK_BYTES)
         .max_blocking_threads(BLOCKING_THREADS_MAX)
@@ -44,6 +56,7 @@ fn build(threads_of_program: usize) -> Option<Runtime> {
         .ok()
 }
 
+const THREAD_NAME: &str = "workflow-steps";
 /// The program may have raised tokio's 2 MiB for its steps, and tokio does not reveal that. Unused stack takes no memory.
 const STACK_BYTES: usize = if usize::BITS < 64 { 8 << 20 } else { 64 << 20 };
 /// Each kind has a lower limit, for which its attempts wait before their timeouts begin.
