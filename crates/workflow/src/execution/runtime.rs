@@ -51,7 +51,7 @@ fn build(threads_of_program: usize) -> Option<Runtime> {
             tracing::error!(
                 error = error.to_string(),
                 "steps share the program's threads, because their runtime cannot start"
-            )
+            );
         })
         .ok()
 }

@@ -305,7 +305,7 @@ impl HandleCast<Alarm> for Server {
             (Alarm::Deleting, _) => return self.delete(cx).await,
             (Alarm::Stopping, _) => self.check_threads(cx).await,
             (Alarm::Expired, Phase::Ended { .. }) if self.keeps_permit_of_thread() => {
-                cx.remind(TIMER, CHECK_PAUSE_MAX, Alarm::Expired)
+                cx.remind(TIMER, CHECK_PAUSE_MAX, Alarm::Expired);
             }
             (Alarm::Expired, Phase::Absent) => return self.expire_early_signals(cx).await,
             (Alarm::Expired, Phase::Ended { .. }) => return Outcome::Stop,

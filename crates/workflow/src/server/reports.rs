@@ -114,7 +114,7 @@ impl Turn<'_> {
             Report::Withdrawn(_) if self.is_sent(id) => self.withdraw_call(id),
             // Without a result it would begin again after its undo action.
             Report::Withdrawn(Withdrawal::Cancel) if self.is_kept_step(id) => {
-                self.record(id, Err(Failure::new("it was stopped, because its saga has failed")))
+                self.record(id, Err(Failure::new("it was stopped, because its saga has failed")));
             }
             Report::Withdrawn(_) => drop(self.close(id, false)),
         }
@@ -132,7 +132,7 @@ impl Turn<'_> {
         };
         match report {
             Report::Done(_) | Report::Failed { .. } | Report::Lost { has_died: true } => {
-                pending.attempts.runner = None
+                pending.attempts.runner = None;
             }
             _ if report.is_interim() || matches!(report, Report::Announced) => {}
             _ => self.stop_attempt(&id.name),
