@@ -43,7 +43,7 @@ fn a_ticket_begins_under_one_claim_and_only_while_it_is_current() {
                     .push(matches!(link.begin(&offer, claim, None).await.unwrap(), Permission::Granted(_)));
             }
             pass(15).await;
-            granted.push(matches!(link.begin(&offer, 1, None).await.unwrap(), Permission::Granted(_)));
+            granted.push(!matches!(link.begin(&offer, 1, None).await.unwrap(), Permission::Refused));
             granted
         });
         assert_eq!(asked.await?, [true, true, false, false]);
@@ -121,7 +121,10 @@ fn a_task_of_an_hour_outlasts_restarts_and_an_outage_of_all_nodes() {
             );
             site.world.crash("n1");
             site.pass(outage).await;
+            site.world.partition(["c1"]);
             site.world.restart("n1");
+            site.pass(12).await;
+            site.world.heal();
         }
         assert_eq!(site.result_after(20, "a").await.unwrap(), "1");
         assert_eq!(site.last_entry("a").await.lost_attempts(), 0);
