@@ -27,7 +27,7 @@ pub(crate) fn lost_attempts_if_held(summary: &Summary) -> Option<u32> {
     Some(summary.pending.get(operation).map_or(0, Pending::lost_attempts))
 }
 
-/// So many processes must have died.
+/// The number of processes that must have died.
 pub(crate) const DEATHS: u32 = 3;
 /// It is counted, and too rare to be required.
 pub(crate) const RETRIED: &str = "an operator retries an innocent run that is held back";
