@@ -3,6 +3,7 @@
 //! It checks each crate once, in `lints`, and builds it once, in `tests`. The later steps use that build. A check that needs
 //! other features, another compiler or another workspace belongs in [`full`].
 
+mod failures;
 mod full;
 
 use std::path::Path;
@@ -76,5 +77,6 @@ fn tests(root: &Path, allows_skips: bool) -> Result<Outcome> {
         // Otherwise a test that lacks network namespaces or a browser says so, and passes.
         command.env("CI_TEST_ALL", "1");
     }
-    run_command(command.args(["test", "--workspace", "--no-fail-fast"]))
+    failures::run(command.args(["test", "--workspace", "--no-fail-fast"]))?;
+    Ok(Outcome::Passed)
 }
