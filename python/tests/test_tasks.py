@@ -106,6 +106,7 @@ def test_an_async_task_takes_a_model_and_emits_progress(client: Client, serve: S
     assert run.result() == {"amount": "0.20"}
     assert [update.value for update in run.progress(Price)] == [Price(amount=Decimal("0.10")), None]
     assert "its input does not fit the worker's function" in error_of(chore(client, {"amount": "much"}))
+    assert "currency" in error_of(chore(client, {"amount": "1", "currency": "EUR"}))
 
 
 @pytest.mark.parametrize(

@@ -104,8 +104,8 @@ impl Attempt {
 
     /// Appends a value to the run's [progress](workflow::Run::progress). It is stored before the task's result.
     ///
-    /// It waits only while 64 values are on their way, as during an outage of the nodes. The values of an attempt that counts as lost are
-    /// discarded, even if its result is still taken.
+    /// It waits only while 64 values are on their way. In an outage of the nodes that time does not count towards the timeout.
+    /// The values of an attempt that counts as lost are discarded, even if its result is still taken.
     ///
     /// # Errors
     ///
@@ -149,6 +149,10 @@ impl Attempt {
     /// Why it must stop, and since when.
     pub(crate) fn stop_request(&self) -> Option<(Stop, Instant)> {
         *self.0.stop.borrow()
+    }
+
+    pub(crate) fn has_full_buffer(&self) -> bool {
+        self.0.progress.is_full()
     }
 
     pub(crate) fn assignment(&self) -> &Assignment {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use netkernel::host;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 use workflow::__worker::{
     Assignment, Demand, Emitted, Emitter, Link, Offer, POLL_PERIOD, Permission, STOPS_WITHIN, Seat, Update,
     locked,
@@ -26,7 +27,7 @@ pub(crate) struct Job<'a> {
 /// What a job shares with its poller.
 #[derive(Default)]
 pub(crate) struct Status {
-    /// The queue has recalled the ticket, or no longer counts it for this worker.
+    /// The queue has recalled the ticket, no longer counts it for this worker, or has a better place for its trial.
     pub(crate) doubted: Notify,
     state: Mutex<State>,
 }
@@ -38,6 +39,8 @@ struct State {
     polls: u32,
     has_begun: bool,
     is_superseded: bool,
+    /// When it began to store its latest value of progress.
+    storing_since: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -65,7 +68,7 @@ impl Job<'_> {
     }
 
     async fn begin(&self, seat: &mut Option<Seat>) -> Option<Assignment> {
-        let claim = host::random();
+        let claim = self.link().claim();
         while self.poller.is_working() {
             self.status.enter(Stage::Asking);
             let suspicion = match self.persist(|| self.link().begin(&self.offer, claim, seat.as_ref())).await
@@ -91,7 +94,7 @@ impl Job<'_> {
         assignment: Assignment,
         seat: Option<&mut Seat>,
     ) -> Option<(Assignment, Outcome)> {
-        let (progress, emitted) = Emitter::channel();
+        let (progress, emitted) = Emitter::channel(self.poller.kind.code.stops_itself);
         let attempt = &Attempt::new(
             Arc::clone(&self.poller.kind.link),
             self.offer.clone(),
@@ -136,11 +139,24 @@ impl Job<'_> {
             let Ok(outcome) = outcome.await else { return forever().await };
             outcome
         });
-        match tokio::time::timeout(attempt.timeout(), &mut outcome).await {
-            Ok(outcome) => outcome,
-            Err(_) => {
-                attempt.stop(Stop::Timeout);
-                outcome.await
+        host::select! {
+            biased;
+            outcome = &mut outcome => return outcome,
+            () = self.time_out(attempt) => attempt.stop(Stop::Timeout),
+        }
+        outcome.await
+    }
+
+    /// Its time does not run while its progress waits for the nodes. Otherwise an outage would repeat each task that reports some.
+    async fn time_out(&self, attempt: &Attempt) {
+        let mut deadline = attempt.timeout();
+        let began = Instant::now();
+        while let Some(left) = deadline.checked_sub(began.elapsed()).filter(|left| !left.is_zero()) {
+            tokio::time::sleep(left.min(POLL_PERIOD)).await;
+            let storing_since = locked(&self.status.state).storing_since;
+            if attempt.has_full_buffer() && storing_since.is_some_and(|since| since.elapsed() >= POLL_PERIOD)
+            {
+                deadline = deadline.saturating_add(left.min(POLL_PERIOD));
             }
         }
     }
@@ -159,6 +175,7 @@ impl Job<'_> {
                 _ = &mut ended, if !ended.is_terminated() => emitted.close(),
                 value = emitted.next() => {
                     let Some(value) = value else { return };
+                    locked(&self.status.state).storing_since = Some(Instant::now());
                     self.update(attempt, Update::Value(number, value)).await;
                     number += 1;
                 }
@@ -270,6 +287,12 @@ impl Status {
         matches!(state.stage, Stage::Running(_)) && state.is_superseded
     }
 
+    /// Whether it waits behind the trial of another task.
+    pub(crate) fn awaits_trial(&self) -> bool {
+        let state = locked(&self.state);
+        matches!(state.stage, Stage::AwaitingTrial) && state.polls >= SEATED_WITHIN
+    }
+
     pub(crate) fn is_overdue(&self) -> bool {
         let Stage::Running(attempt) = &locked(&self.state).stage else { return false };
         attempt.stop_request().is_some_and(|(_, since)| since.elapsed() >= STOPS_WITHIN)
@@ -292,3 +315,5 @@ impl Drop for StopOnDrop<'_> {
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 /// In polls. An election is over long before.
 const STALLED_AFTER: u32 = 5;
+/// In polls. The first in the line has begun by then.
+const SEATED_WITHIN: u32 = 2;

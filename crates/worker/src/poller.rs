@@ -142,6 +142,7 @@ impl Poller {
             tickets: jobs.keys().copied().collect(),
             slots: (self.kind.slots + count(Status::is_stalled)).saturating_sub(count(Status::is_superseded)),
             overdue: count(Status::is_overdue),
+            awaiting_trial: jobs.iter().find(|(_, status)| status.awaits_trial()).map(|(ticket, _)| *ticket),
             phase: match (self.is_working(), jobs.is_empty()) {
                 (true, _) => WorkerPhase::Working,
                 (false, false) => WorkerPhase::Draining,

@@ -132,7 +132,8 @@ class Function:
 
     def _read(self, text: str) -> Any:
         try:
-            return _values.load(text, self._input)
+            with _values.strictly():
+                return _values.load(text, self._input)
         except ValueError as error:
             # It is retried, because a deploy of the workers may fix it.
             raise Failure(f"its input does not fit the worker's function: {error}") from None

@@ -1,6 +1,7 @@
 //! Mistakes in names, types, sizes and settings.
 
 use clusterluck::client;
+use serde::{Deserialize, Serialize};
 use worker::{Task, Worker};
 use workflow::Workflow;
 use workflow::names::Queue;
@@ -36,7 +37,7 @@ fn a_value_of_another_type_fails_its_attempts_until_the_worker_is_fixed() {
     on_site(one_task, async |site| {
         let wrong_input = || Worker::new().task(Task::named("work"), async |_: u8, _| Ok(String::new()));
         let wrong_result = || Worker::new().task(Task::named("work"), async |seconds: u32, _| Ok(seconds));
-        let errors = ["its input is no `u8`", "its result does not fit the task's type"];
+        let errors = ["its input does not fit the worker's `u8`", "its result does not fit the task's type"];
         site.begin("a", 300).await;
         for (worker, error) in [wrong_input, wrong_result].into_iter().zip(errors) {
             let machine = site.add_worker(worker).await.names().remove(0);
@@ -46,6 +47,35 @@ fn a_value_of_another_type_fails_its_attempts_until_the_worker_is_fixed() {
         }
         site.add_worker(|| Worker::new().task(WORK, async |seconds, _| Ok(seconds.to_string()))).await;
         assert_eq!(site.result_after(40, "a").await.unwrap(), "300");
+        Ok(())
+    });
+}
+
+#[test]
+fn an_older_worker_does_not_ignore_a_new_field() {
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        seconds: u32,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct New {
+        seconds: u32,
+        watermark: Option<String>,
+    }
+    async fn marked(wf: Workflow, seconds: u32) -> Outcome {
+        let watermark = (seconds > 0).then(|| "acme".to_owned());
+        wf.task("work", Task::named("work"), &New { seconds, watermark }).await
+    }
+    on_site(marked, async |site| {
+        site.add_worker(|| {
+            Worker::new().task(Task::named("work"), |old: Old, attempt| sleep(old.seconds, attempt))
+        })
+        .await;
+        site.begin("marked", 1).await;
+        site.begin("plain", 0).await;
+        let summary = site.after(5, "marked").await;
+        assert_eq!(log(), "+plain -plain");
+        assert!(summary.pending["work"].last_error.as_ref().unwrap().contains("`watermark`"), "{summary:?}");
         Ok(())
     });
 }

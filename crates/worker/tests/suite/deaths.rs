@@ -1,7 +1,7 @@
 //! Steps and tasks that end their process, and the others that die with them.
 
 use clusterluck::sim::SECOND;
-use worker::Worker;
+use worker::{Task, Worker};
 use workflow::{Status, Workflow};
 
 use super::site::*;
@@ -31,6 +31,11 @@ async fn busy(wf: Workflow, seconds: u32) -> Outcome {
         risky(seconds).await
     });
     Ok(tokio::try_join!(work.timeout(7_200 * SECOND), reports)?.0)
+}
+
+/// It records nothing between two deaths.
+async fn quiet(wf: Workflow, seconds: u32) -> Outcome {
+    wf.step("work", |_| risky(seconds)).timeout(7_200 * SECOND).await
 }
 
 fn risky_worker() -> Worker {
@@ -149,8 +154,8 @@ fn after_two_power_failures_many_long_steps_do_not_run_one_by_one() {
 
 #[test]
 fn each_of_several_deadly_steps_is_held_back() {
-    on_site(busy, async |site| {
-        let keys = ["a", "b", "c", "d", "e"];
+    on_site(quiet, async |site| {
+        let keys = ["a", "b", "c", "d", "e", "f", "g"];
         for key in keys {
             site.begin(key, 0).await;
         }
@@ -175,6 +180,79 @@ fn a_task_that_has_had_an_earlier_crash_is_not_blamed_for_later_ones() {
             assert_eq!(supervise(&site, "c1", seconds).await, 3);
         }
         site.result_after(400, "innocent").await.unwrap();
+        Ok(())
+    });
+}
+
+const PAUSES: u32 = 1;
+
+async fn unless_paused(wf: Workflow, seconds: u32, is_task: bool) -> Outcome {
+    match seconds {
+        PAUSES => wf.task("work", Task::named("undeclared"), &()).await,
+        _ if is_task => one_task(wf, seconds).await,
+        _ => quiet(wf, seconds).await,
+    }
+}
+
+async fn a_newcomer_takes_the_blame_back(site: &Site, machine: &str) {
+    site.deploy("with another kind").await;
+    // They fill more than a page of the paused runs.
+    for key in 0..70 {
+        site.begin(&key.to_string(), PAUSES).await;
+    }
+    site.begin("innocent", 100).await;
+    for _ in 0..2 {
+        site.pass(20).await;
+        site.restart(machine);
+    }
+    site.pass(20).await;
+    assert_eq!(count("began"), 3);
+    site.nodes.on("n1", async |node| node.get(OTHERS).key("deadly").start(&0).await).await.unwrap().unwrap();
+    while supervise(site, machine, 1).await == 0 {}
+    assert_eq!(supervise(site, machine, 200).await, 2);
+
+    site.result_after(0, "innocent").await.unwrap();
+    assert_eq!(site.last_entry("innocent").await.lost_attempts(), 3);
+}
+
+#[test]
+fn a_step_or_task_goes_on_although_a_new_bad_input_has_ended_its_trial() {
+    on_site(
+        |wf, seconds| unless_paused(wf, seconds, false),
+        async |site| {
+            a_newcomer_takes_the_blame_back(&site, "n1").await;
+            Ok(())
+        },
+    );
+    on_site(
+        |wf, seconds| unless_paused(wf, seconds, true),
+        async |site| {
+            site.add_worker(risky_worker).await;
+            a_newcomer_takes_the_blame_back(&site, "c1").await;
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn a_task_does_not_wait_for_its_trial_beside_an_idle_worker() {
+    on_site(one_task, async |site| {
+        site.add_worker(risky_worker).await;
+        for key in ["a", "b", "c"] {
+            site.begin(key, 1_000).await;
+        }
+        for _ in 0..2 {
+            site.pass(100).await;
+            site.restart("c1");
+        }
+        for trials in 1..=3 {
+            site.pass(20).await;
+            assert_eq!(count("began"), 6 + trials);
+            site.add_worker(risky_worker).await;
+        }
+        let pending = &site.after(0, "c").await.pending["work"];
+        assert_eq!((pending.lost_attempts(), pending.failures), (2, 0));
+        assert!(pending.last_error.as_ref().unwrap().contains("takes turns"));
         Ok(())
     });
 }

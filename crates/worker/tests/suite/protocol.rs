@@ -93,6 +93,23 @@ fn an_outcome_that_waits_for_its_run_is_not_offered_again() {
 }
 
 #[test]
+fn a_draining_worker_lists_a_ticket_until_its_outcome_is_acknowledged() {
+    on_site(one_task, async |site| {
+        let workers = site.add_worker(sleeper).await;
+        site.begin("a", 10).await;
+        site.pass(1).await;
+        site.deploy("without the workflow").await;
+        let drained = workers
+            .on("c1", async |worker| tokio::time::timeout(20 * SECOND, worker.drain(600 * SECOND)).await);
+        assert!(drained.await?.is_err(), "it still waits");
+        site.deploy("first").await;
+        assert_eq!(site.result_after(15, "a").await.unwrap(), "1");
+        assert_eq!(site.last_entry("a").await.lost_attempts(), 0);
+        Ok(())
+    });
+}
+
+#[test]
 fn an_offer_that_is_both_pushed_and_polled_begins_once() {
     on_site(one_task, async |site| {
         site.add_worker(sleeper).await;
@@ -130,6 +147,33 @@ fn a_task_of_an_hour_outlasts_restarts_and_an_outage_of_all_nodes() {
         assert_eq!(site.last_entry("a").await.lost_attempts(), 0);
         Ok(())
     });
+}
+
+#[test]
+fn a_task_whose_progress_waits_for_an_outage_does_not_time_out() {
+    on_site(
+        |wf, seconds| async move { wf.task("work", WORK, &seconds).timeout(30 * SECOND).await },
+        async |site| {
+            site.add_worker(|| {
+                Worker::new().task(WORK, async |seconds, attempt| {
+                    pass(3).await;
+                    for value in 0..100 {
+                        attempt.emit(&value).await?;
+                    }
+                    sleep(seconds, attempt).await
+                })
+            })
+            .await;
+            site.begin("a", 10).await;
+            site.pass(1).await;
+            site.world.crash("n1");
+            site.pass(60).await;
+            site.world.restart("n1");
+            site.result_after(60, "a").await.unwrap();
+            assert_eq!(site.last_entry("a").await.failures, 0);
+            Ok(())
+        },
+    );
 }
 
 #[test]

@@ -11,7 +11,8 @@ use worker::{Attempt, Failure, Task, Worker};
 use workflow::names::Flow;
 use workflow::{Entry, Kind, Limits, QueueSummary, Run, Summary, Workflow};
 
-/// Both take a number of seconds.
+/// All take a number of seconds.
+pub(super) const OTHERS: Flow<u32, String> = Flow::named("another");
 pub(super) const FLOWS: Flow<u32, String> = Flow::named("flows");
 pub(super) const WORK: Task<u32, String> = Task::named("work");
 
@@ -97,6 +98,9 @@ pub(super) fn on_site<F, T>(
         match BUILD.get() {
             "without the task" => app,
             "without the workflow" => App::new().shards(2).task(WORK, Limits::new()),
+            "with another kind" => {
+                app.task(WORK, Limits::new()).workflow_with(OTHERS, Kind::new(function).build_id("first"))
+            }
             "with a worker" => app.task(WORK, Limits::new()).worker(sleeper()),
             _ => app.task(WORK, Limits::new()),
         }

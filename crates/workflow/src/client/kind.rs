@@ -21,6 +21,7 @@ use crate::execution::retry::Retry;
 use crate::execution::runtime::{can_isolate, isolated};
 use crate::execution::slots::Slots;
 use crate::execution::wave::Wave;
+use crate::format::deaths::Process;
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
 use crate::format::payload::Payload;
@@ -243,7 +244,9 @@ where
     }
 
     pub(crate) fn define(self, store: &Caller, name: &str) -> Result<Definition, SpawnError> {
-        let (system, process, mut schedules) = (store.system(), host::random(), BTreeMap::new());
+        let system = store.system();
+        let process = Process::new_id(system);
+        let mut schedules = BTreeMap::new();
         let runs = store.kind::<Server>(&[KIND_PREFIX, name].concat());
         for (key, (schedule, input, overlap)) in self.schedules {
             let input =
@@ -280,7 +283,7 @@ where
             build: self
                 .build
                 .or_else(durable::build_of_program)
-                .unwrap_or_else(|| format!("{:012x}", process >> 16)),
+                .unwrap_or_else(|| format!("{:012x}", process % (1 << 48))),
             is_strict: self.is_strict,
             early_signals: self.early_signals,
             admission: self.admission,

@@ -14,6 +14,7 @@ pub use crate::execution::blocking::{Emitted, Emitter, on_thread};
 pub use crate::execution::polling::{locked, text_of};
 pub use crate::execution::runtime::isolated;
 pub use crate::execution::trials::Seat;
+use crate::format::deaths::Process;
 pub use crate::format::deaths::Suspicion;
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
@@ -73,7 +74,13 @@ impl Link {
         self.queue.call(poll).timeout(POLL_TIMEOUT).await?
     }
 
-    /// Asks for the input. A repetition has the same random `claim`.
+    /// A new claim for [`begin`](Self::begin).
+    #[must_use]
+    pub fn claim(&self) -> u64 {
+        Process::new_id(self.store.system())
+    }
+
+    /// Asks for the input. A repetition has the same `claim`.
     pub async fn begin(&self, offer: &Offer, claim: u64, seat: Option<&Seat>) -> Result<Permission, Error> {
         let trial = seat.map(|seat| seat.trial(self.id));
         Ok(self
@@ -99,6 +106,7 @@ impl Link {
         offer: &Offer,
         outcome: Option<&(Assignment, Result<Payload, Failure>)>,
     ) -> Result<(), Error> {
+        let began_ms = outcome.map_or(0, |(assignment, _)| assignment.began_ms);
         let outcome = match outcome {
             Some((assignment, Ok(value))) => {
                 TaskOutcome::Succeeded(assignment.idempotency_key, value.clone())
@@ -106,7 +114,7 @@ impl Link {
             Some((_, Err(failure))) => TaskOutcome::Failed(failure.clone(), failure.again),
             None => TaskOutcome::Returned,
         };
-        Ok(self.run(offer).call(FinishTask { offer: offer.clone(), outcome }).await?)
+        Ok(self.run(offer).call(FinishTask { offer: offer.clone(), outcome, began_ms }).await?)
     }
 
     /// The failure is retried, because another build of the worker may read the input.
@@ -114,11 +122,8 @@ impl Link {
         &self,
         assignment: &Assignment,
     ) -> Result<I, Failure> {
-        let system = self.store.system();
-        let input =
-            assignment.input.check_exact::<I>(system).and_then(|()| assignment.input.decode_in(system));
-        input.map_err(|error| {
-            Failure::new(format_args!("its input is no `{}` for the worker: {error}", type_name::<I>()))
+        assignment.input.decode_whole(self.store.system()).map_err(|error| {
+            Failure::new(format_args!("its input does not fit the worker's `{}`: {error}", type_name::<I>()))
         })
     }
 

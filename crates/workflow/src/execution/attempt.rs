@@ -86,15 +86,15 @@ impl Attempts<'_, '_> {
             match Box::pin(handover::inherit(execution, id, pending)).await {
                 PriorAttempt::Ended(outcome) => return Ok(outcome),
                 // Without a permit it has not begun.
-                PriorAttempt::Lost { has_died } => {
-                    return Err(self.wanted_permit(pending).unwrap_or(Report::Lost { has_died }));
+                PriorAttempt::Lost { died } => {
+                    return Err(self.wanted_permit(pending).unwrap_or(Report::Lost { died }));
                 }
                 PriorAttempt::NotBegun => {}
             }
         }
         if pending.attempts.runner.is_some() {
             // Its node has dropped the attempt, but the thread may go on.
-            return Err(Report::Lost { has_died: false });
+            return Err(Report::Lost { died: None });
         }
         execution.obey_hold(id, pending).await;
         if let Some(want) = self.wanted_permit(pending) {

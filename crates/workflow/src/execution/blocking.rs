@@ -69,7 +69,7 @@ pub(crate) async fn run<T: Send + 'static>(
     work: impl FnOnce(&BlockingStep) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     let step = Arc::new(step);
-    let (progress, mut emitted) = Emitter::channel();
+    let (progress, mut emitted) = Emitter::channel(true);
     let blocking = BlockingStep { step: Arc::clone(&step), progress };
     // The run may have found no thread, and have gone on.
     let thread = on_thread(move || blocking.check().and_then(|()| work(&blocking)));
@@ -97,11 +97,18 @@ pub fn on_thread<T: Send + 'static>(
 impl Emitter {
     /// Creates both ends.
     #[must_use]
-    pub fn channel() -> (Self, Emitted) {
+    pub fn channel(is_blocking: bool) -> (Self, Emitted) {
         // A simulation has one thread, so nothing is stored before blocking code has returned.
-        let capacity = if host::has_simulated_clock() { Semaphore::MAX_PERMITS } else { UNSTORED_MAX };
+        let capacity =
+            if is_blocking && host::has_simulated_clock() { Semaphore::MAX_PERMITS } else { UNSTORED_MAX };
         let (sender, receiver) = mpsc::channel(capacity);
         (Self(sender), Emitted(receiver))
+    }
+
+    /// Whether the next value would wait.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.0.capacity() == 0
     }
 
     /// # Errors

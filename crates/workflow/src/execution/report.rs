@@ -5,7 +5,7 @@ use std::time::Duration;
 use durable::{Committed, PreparedCall, Value};
 use tokio::sync::oneshot;
 
-use crate::format::deaths::Trial;
+use crate::format::deaths::{Process, Trial};
 use crate::format::payload::{BYTES_MAX, Recorded};
 use crate::format::pending::Thread;
 use crate::format::task::TaskCall;
@@ -26,8 +26,8 @@ pub(crate) enum Report {
     },
     /// An earlier leader may have begun its attempt, and has no outcome.
     Lost {
-        /// That process is gone.
-        has_died: bool,
+        /// Its process, if that is gone.
+        died: Option<Process>,
     },
     /// A trial or a blocking attempt begins when this is committed.
     Begins(Option<Trial>, Option<Thread>, oneshot::Sender<Committed>),

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::execution::polling::locked;
-use crate::format::deaths::{Suspicion, Trial};
+use crate::format::deaths::{ALONE_AFTER, Suspicion, Trial};
 
 /// An attempt's place in a round of trials. Drop it when the attempt's outcome is committed.
 #[derive(Debug)]
@@ -151,8 +151,6 @@ impl Line {
     }
 }
 
-/// In deaths.
-const ALONE_AFTER: u32 = 2;
 /// Until a suspect has waited this long, each runs alone.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// Time for the runs to record that their trials have passed, also through a hand-over.

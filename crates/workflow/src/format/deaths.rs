@@ -2,9 +2,13 @@
 //!
 //! Every attempt in that process dies with it, so a count alone would blame all of them. After a death an operation is a *suspect*, and its
 //! attempts are *trials*. After two, they take turns in their process. It is held back if the process dies during a trial that runs alone.
+//!
+//! New attempts still begin beside that trial. If one of them is held back later, it explains the death, and the first hold is lifted.
 
 use std::time::Duration;
 
+use genserver::System;
+use netkernel::host;
 use serde::{Deserialize, Serialize};
 
 use crate::format::mark::is_default;
@@ -23,7 +27,17 @@ pub(crate) struct Deaths {
     /// The builds in which it is held back. With only one, a canary and its predecessor would release it in turn.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     held_in: Vec<String>,
+    /// The process whose death has held it back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    blamed_for: Option<Process>,
+    /// The latest other ones. Another operation may be held back for each.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unexplained: Vec<Process>,
 }
+
+/// One start of a node or worker. It is the upper half of the random ids of its kinds and claims, which runs store anyway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Process(u32);
 
 /// What a death would prove about the present attempt.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +64,20 @@ pub struct Suspicion {
     pub(crate) deaths: u32,
     /// If it is the cause, it has ended its process by then.
     pub(crate) window: Duration,
+}
+
+impl Process {
+    pub(crate) fn of(id: u64) -> Self {
+        Self((id >> 32) as u32)
+    }
+
+    /// A random id that belongs to the process of this system.
+    pub(crate) fn new_id(system: &System) -> u64 {
+        let random = host::random();
+        let _may_exist = system.set_host(Self::of(random));
+        let Self(process) = system.host().expect("it was set above");
+        (u64::from(process) << 32) | (random & u64::from(u32::MAX))
+    }
 }
 
 impl Deaths {
@@ -80,7 +108,7 @@ impl Deaths {
     }
 
     /// The process of the present attempt is gone.
-    pub(crate) fn add(&mut self, build: &str, now_ms: u64) {
+    pub(crate) fn add(&mut self, process: Process, build: &str, now_ms: u64) {
         let attempt = std::mem::take(&mut self.attempt);
         if attempt == Exposure::Ordinary && self.suspicion().is_some() {
             return;
@@ -94,7 +122,30 @@ impl Deaths {
         if matches!(attempt, Exposure::Trial(trial) if trial.is_alone) {
             self.held_in.insert(0, build.to_owned());
             self.held_in.truncate(BUILDS_MAX);
+            self.blamed_for = Some(process);
+        } else {
+            self.unexplained.insert(0, process);
+            self.unexplained.truncate(UNEXPLAINED_MAX);
         }
+    }
+
+    /// Once it is held back, the earlier deaths that it has probably caused too.
+    pub(crate) fn take_explained(&mut self) -> Vec<Process> {
+        if self.blamed_for.is_some() { std::mem::take(&mut self.unexplained) } else { Vec::new() }
+    }
+
+    pub(crate) fn is_blamed_for(&self, processes: &[Process]) -> bool {
+        self.blamed_for.is_some_and(|process| processes.contains(&process))
+    }
+
+    /// Why its next attempt may have to wait.
+    pub(crate) fn notice(&self) -> Option<String> {
+        (self.count >= ALONE_AFTER).then(|| {
+            format!(
+                "{} processes have died while it ran, so it takes turns with the others that ran there",
+                self.count
+            )
+        })
     }
 
     /// Why this build must not begin the operation.
@@ -110,11 +161,15 @@ impl Deaths {
     /// It stays a suspect, so one more death holds it back again.
     pub(crate) fn lift_hold(&mut self) {
         self.held_in.clear();
+        self.blamed_for = None;
     }
 }
 
 const WINDOW_MIN: Duration = Duration::from_secs(5);
 const BUILDS_MAX: usize = 4;
+const UNEXPLAINED_MAX: usize = 4;
+/// In deaths.
+pub(crate) const ALONE_AFTER: u32 = 2;
 
 #[cfg(test)]
 mod tests {
@@ -122,9 +177,9 @@ mod tests {
 
     fn suspect() -> Deaths {
         let mut deaths = Deaths::default();
-        deaths.add("a", 100_000);
+        deaths.add(Process(0), "a", 100_000);
         deaths.begin_attempt(Some(Trial { process: 7, is_alone: false }), 100_000);
-        deaths.add("a", 120_000);
+        deaths.add(Process(0), "a", 120_000);
         assert_eq!(deaths.suspicion(), Some(Suspicion { deaths: 2, window: Duration::from_secs(30) }));
         deaths
     }
@@ -142,7 +197,7 @@ mod tests {
             if is_excused {
                 deaths.excuse_attempt();
             }
-            deaths.add("a", 140_000);
+            deaths.add(Process(0), "a", 140_000);
             assert_eq!((deaths.count, deaths.hold("encode", "a").is_some()), (count, is_held));
         }
     }
@@ -153,7 +208,7 @@ mod tests {
         for build in ["a", "b"] {
             assert_eq!(deaths.hold("encode", build), None);
             deaths.begin_attempt(Some(Trial { process: 7, is_alone: true }), 130_000);
-            deaths.add(build, 140_000);
+            deaths.add(Process(0), build, 140_000);
         }
         assert!(["a", "b"].iter().all(|build| deaths.hold("encode", build).is_some()));
     }

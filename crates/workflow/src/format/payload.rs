@@ -117,6 +117,19 @@ impl Payload {
             .map_err(|reason| Error::Unreadable { reason })
     }
 
+    /// Reads it as a `T` that has all its digits and fields.
+    pub(crate) fn decode_whole<T: Serialize + DeserializeOwned>(&self, system: &System) -> Result<T, Error> {
+        let value = self.decode_in(system)?;
+        if Self::unlimited(&value, self.form())? == *self {
+            return Ok(value);
+        }
+        self.check_exact::<T>(system)?;
+        match self.field_unknown_to::<T>(system) {
+            Some(field) => Err(Error::Unreadable { reason: format!("unknown field `{field}`") }),
+            None => Ok(value),
+        }
+    }
+
     fn rewritten<T: Serialize + DeserializeOwned>(json: &str, system: &System) -> Option<String> {
         let value: T = Self::of(&Value::parse_exact(json).ok()?).ok()?.decode_in(system).ok()?;
         Some(Self::unlimited(&value, Form::Readable).ok()?.to_string())

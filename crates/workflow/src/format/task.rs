@@ -65,6 +65,8 @@ pub struct Load {
     pub slots: u32,
     /// How many of its attempts have ignored a timeout or a cancellation for a while.
     pub overdue: u32,
+    /// One of the tickets that have waited a while for their trials.
+    pub awaiting_trial: Option<u64>,
     /// Where it is in its life.
     pub phase: WorkerPhase,
 }
@@ -94,7 +96,7 @@ pub struct News {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct BeginTask {
     pub(crate) offer: Offer,
-    /// Random. A ticket begins under only one.
+    /// A random id of its [process](super::deaths::Process). A ticket begins under only one.
     pub(crate) claim: u64,
     pub(crate) worker: String,
     pub(crate) trial: Option<Trial>,
@@ -116,6 +118,7 @@ pub enum Permission {
 pub struct Assignment {
     pub(crate) input: Payload,
     pub(crate) idempotency_key: Nonce,
+    pub(crate) began_ms: u64,
     /// As [`Step::attempt`](crate::Step::attempt).
     pub attempt: u32,
     /// How long it may take.
@@ -161,6 +164,8 @@ pub enum Demand {
 pub(crate) struct FinishTask {
     pub(crate) offer: Offer,
     pub(crate) outcome: TaskOutcome,
+    /// That of its assignment, for the metrics.
+    pub(crate) began_ms: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -5,6 +5,7 @@ use durable::{Caller, DurableAddr, Schedule};
 use genserver::{Request, Wire};
 use serde::{Deserialize, Serialize};
 
+use crate::format::deaths::Process;
 use crate::format::error::Error;
 use crate::format::filter::{Action, Filter};
 use crate::format::journal::Nonce;
@@ -147,6 +148,23 @@ pub(crate) struct Probed {
     pub(crate) status: Option<Status>,
 }
 
+/// The reminder of a run that was held back, until it has sent [`LiftHolds`] to each paused run. It needs version 4 of the store.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReviewHolds {
+    /// Random. A run may have several.
+    pub(crate) id: u64,
+    pub(crate) explained: Vec<Process>,
+    /// Where it continues.
+    pub(crate) kind: String,
+    pub(crate) cursor: Option<String>,
+}
+
+/// Another operation has probably ended these processes.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LiftHolds {
+    pub(crate) explained: Vec<Process>,
+}
+
 /// A reminder of the server.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Alarm {
@@ -260,6 +278,14 @@ impl Wire for Probe {
 
 impl Wire for Probed {
     const TAG: &'static str = "workflow.probed";
+}
+
+impl Wire for ReviewHolds {
+    const TAG: &'static str = "workflow.review_holds";
+}
+
+impl Wire for LiftHolds {
+    const TAG: &'static str = "workflow.lift_holds";
 }
 
 impl Wire for Alarm {

@@ -74,7 +74,7 @@ struct Worker {
 #[derive(Debug, PartialEq)]
 pub(super) struct Differences {
     pub(super) unlisted: Vec<u64>,
-    /// They are recalled, or no longer its own.
+    /// They are recalled, no longer its own, or better off with another worker.
     pub(super) doubted: Vec<u64>,
 }
 
@@ -86,10 +86,14 @@ impl Roster {
         let listed = BTreeSet::from_iter(std::mem::take(&mut poll.load.tickets));
         poll.name = shortened(&poll.name, WORKER_NAME_BYTES_MAX);
         poll.load.slots = poll.load.slots.min(SLOTS_MAX);
+        let held = self.workers.get(&poll.worker).map_or(0, |worker| worker.tickets.len());
+        let movable = poll.load.awaiting_trial.filter(|_| self.has_less_busy_worker(held));
         let worker = self.workers.entry(poll.worker).or_default();
         worker.last_poll = Some(poll);
         worker.silent_ticks = 0;
-        let is_doubted = |ticket: &u64| self.recalled.contains(ticket) || !worker.tickets.contains(ticket);
+        let is_doubted = |ticket: &u64| {
+            self.recalled.contains(ticket) || !worker.tickets.contains(ticket) || movable == Some(*ticket)
+        };
         Ok(Differences {
             unlisted: worker.tickets.difference(&listed).copied().collect(),
             doubted: listed.into_iter().filter(is_doubted).collect(),
@@ -98,6 +102,11 @@ impl Roster {
 
     pub(super) fn has_free_slot(&self) -> bool {
         self.workers.values().any(Worker::has_free_slot)
+    }
+
+    /// Whether a ticket would go to another worker if one with this many returned it. Each such move evens the load, so none repeats.
+    fn has_less_busy_worker(&self, tickets: usize) -> bool {
+        self.workers.values().any(|worker| worker.has_free_slot() && worker.tickets.len() + 1 < tickets)
     }
 
     /// Gives a ticket to the worker that has the fewest.
@@ -136,7 +145,16 @@ impl Roster {
     /// A [`TICK`] has passed.
     pub(super) fn tick(&mut self) {
         self.workers.retain(|_, worker| {
+            let was_gone = worker.is_gone();
             worker.silent_ticks = worker.silent_ticks.saturating_add(1);
+            if worker.is_gone() && !was_gone && !worker.tickets.is_empty() {
+                let name = worker.last_poll.as_ref().map(|poll| poll.name.as_str());
+                tracing::info!(
+                    worker = name,
+                    tasks = worker.tickets.len(),
+                    "a worker is lost, and its tasks begin elsewhere"
+                );
+            }
             !(worker.is_gone() && worker.tickets.is_empty())
         });
     }

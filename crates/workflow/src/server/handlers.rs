@@ -15,8 +15,8 @@ use crate::format::payload::{Payload, Recorded};
 use crate::format::rewind::{Resume, Resumed};
 use crate::format::task::{BeginTask, FinishTask, UpdateTask, WorkerGone};
 use crate::format::wire::{
-    Alarm, Await, CheckFields, ChildEnded, ChildRefused, Control, Describe, IfMatching, Launch, Probe,
-    Probed, ResumeInDetail, RunEnded, Signal, Start,
+    Alarm, Await, CheckFields, ChildEnded, ChildRefused, Control, Describe, IfMatching, Launch, LiftHolds,
+    Probe, Probed, ResumeInDetail, ReviewHolds, RunEnded, Signal, Start,
 };
 use crate::queue::Grant;
 
@@ -31,6 +31,7 @@ impl GenServer for Server {
         routes.call::<Control>().call::<IfMatching>().call::<Apply>().call::<Conclusion>();
         routes.call::<Resume>().call::<ResumeInDetail>();
         routes.call::<BeginTask>().call::<UpdateTask>().call::<FinishTask>().cast::<WorkerGone>();
+        routes.cast::<ReviewHolds>().cast::<LiftHolds>();
         routes.cast::<Start>().cast::<Launch>().cast::<Signal>().cast::<Control>().cast::<Alarm>();
         routes
             .cast::<ChildEnded>()

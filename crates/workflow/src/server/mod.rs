@@ -12,6 +12,7 @@ mod calls;
 mod children;
 mod deletion;
 mod handlers;
+mod holds;
 mod inert;
 mod large;
 mod lifecycle;

@@ -43,20 +43,6 @@ impl Server {
         self.retry(cx).await
     }
 
-    /// Why this build must not run one of its steps.
-    pub(super) fn hold(&self, cx: &Cx<Self>) -> Option<String> {
-        let definition = definition(cx);
-        self.pending.iter().find_map(|(name, pending)| pending.attempts.deaths.hold(name, &definition.build))
-    }
-
-    /// Like [`retry`](Self::retry), for an operator.
-    pub(super) async fn retry_despite_holds(&mut self, cx: &mut Cx<Self>) -> bool {
-        for pending in self.pending.values_mut() {
-            pending.attempts.deaths.lift_hold();
-        }
-        self.retry(cx).await
-    }
-
     fn acceptable_reason(&self) -> Option<&str> {
         match &self.phase {
             Phase::Paused { reason, .. } if self.is_acceptable() => Some(reason),

@@ -9,6 +9,7 @@ use super::turn::{BATCH_BYTES, Turn};
 use super::{definition, permits, typed};
 use crate::execution::report::Report;
 use crate::execution::retry::Retry;
+use crate::format::deaths::Process;
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
 use crate::format::features::Features;
@@ -71,7 +72,7 @@ impl Turn<'_> {
             Report::Done(result) => self.record(id, result),
             Report::Now => self.record(id, Payload::of(&now_ms).map_err(Failure::from)),
             Report::Failed { error, delay, is_named } => self.fail_attempt(id, &error, delay, is_named),
-            Report::Lost { has_died } => self.lose_attempt(id, "step", has_died),
+            Report::Lost { died } => self.lose_attempt(id, "step", died),
             Report::Begins(trial, thread, turn) => {
                 let attempts = &mut self.pending(id).attempts;
                 attempts.deaths.begin_attempt(trial, now_ms);
@@ -131,7 +132,7 @@ impl Turn<'_> {
             return;
         };
         match report {
-            Report::Done(_) | Report::Failed { .. } | Report::Lost { has_died: true } => {
+            Report::Done(_) | Report::Failed { .. } | Report::Lost { died: Some(_) } => {
                 pending.attempts.runner = None;
             }
             _ if report.is_interim() || matches!(report, Report::Announced) => {}
@@ -151,17 +152,15 @@ impl Turn<'_> {
     }
 
     /// `series` is its name in metrics.
-    pub(super) fn lose_attempt(&mut self, id: &Id, series: &'static str, has_died: bool) {
-        let definition = definition(self.cx);
-        let now_ms = self.now_ms;
-        if has_died && Features::of(self.cx).deaths {
-            self.pending(id).attempts.deaths.add(&definition.build, now_ms);
-            // The timed pause for many losses would forget the attempts, and so their deaths.
-            self.run.losses = self.run.losses.min(1);
+    pub(super) fn lose_attempt(&mut self, id: &Id, series: &'static str, died: Option<Process>) {
+        if let Some(process) = died
+            && Features::of(self.cx).deaths
+        {
+            self.count_death(id, process);
         }
         let attempts = &mut self.discard_attempt(id).attempts;
         attempts.lost = attempts.lost.saturating_add(1);
-        definition.statistics.series(series).end(None, Some("lost"));
+        definition(self.cx).statistics.series(series).end(None, Some("lost"));
     }
 
     /// For half as long as it has waited already.

@@ -138,7 +138,7 @@ impl Server {
         self.checks.ending = None;
         self.losses = 0;
         self.phase.transition(Phase::Waiting(BTreeMap::new()));
-        definition(cx).statistics.series("resume").end(None, None);
+        definition(cx).statistics.series("resume").start().end(None);
     }
 
     /// Its parent was resumed, and waits for it again.

@@ -14,8 +14,9 @@ use netkernel::host;
 
 use super::reports::UPGRADE_PAUSE;
 use super::turn::Turn;
-use super::{Phase, Server, Until, definition, permits};
+use super::{Phase, Server, Until, definition, now_ms, permits};
 use crate::execution::retry::{Retry, Verdict, exhausted};
+use crate::format::deaths::Process;
 use crate::format::error::Error;
 use crate::format::failure::{Again, Failure, shortened};
 use crate::format::features::Features;
@@ -113,6 +114,7 @@ impl Server {
             idempotency_key: call.idempotency_key,
             attempt: pending.failures.saturating_add(1),
             timeout: call.timeout,
+            began_ms: now_ms(cx),
             first_value: pending.attempts.emitted,
             trace: self.trace.clone(),
         });
@@ -152,7 +154,7 @@ impl Server {
         }
     }
 
-    async fn finish_task(&mut self, FinishTask { offer, outcome }: FinishTask, cx: &mut Cx<Self>) {
+    async fn finish_task(&mut self, FinishTask { offer, outcome, began_ms }: FinishTask, cx: &mut Cx<Self>) {
         if self.is_stopping(offer.ticket.id) {
             return self.task_has_stopped(offer.ticket.id, cx).await;
         }
@@ -171,7 +173,8 @@ impl Server {
             }
             TaskOutcome::Returned => return self.lose_task(&id, false, cx).await,
         };
-        definition(cx).statistics.series("task").end(None, result.is_err().then_some("failed"));
+        let took = Duration::from_millis(now_ms(cx).saturating_sub(began_ms));
+        definition(cx).statistics.series("task").record(took, result.is_err().then_some("failed"));
         match result {
             Ok(value) => self.change(cx, |mut turn| turn.record_task(&id, Ok(value))),
             Err(failure) => self.fail_task(id, failure, cx).await,
@@ -225,7 +228,9 @@ impl Server {
     /// The function asks for another worker, unless the task is held back.
     async fn lose_task(&mut self, id: &Id, has_died: bool, cx: &mut Cx<Self>) {
         self.change(cx, |mut turn| match turn.pending(id).state() {
-            State::OnWorker { .. } => turn.lose_attempt(id, "task", has_died),
+            State::OnWorker { claim, .. } => {
+                turn.lose_attempt(id, "task", has_died.then_some(Process::of(claim)))
+            }
             _ => turn.pending(id).set_state(State::Ready),
         });
         self.continue_after_task(self.journal.len(), cx).await;

@@ -21,6 +21,7 @@ use crate::execution::definition::Definition;
 use crate::execution::polling::locked;
 use crate::execution::report::Report;
 use crate::execution::step::Step;
+use crate::format::deaths::Process;
 use crate::format::failure::{Again, Failure};
 use crate::format::journal::Id;
 use crate::format::payload::{Payload, Recorded};
@@ -43,7 +44,7 @@ pub(crate) enum PriorAttempt {
     Ended(Recorded),
     /// One of them may have begun it, and has no outcome.
     Lost {
-        has_died: bool,
+        died: Option<Process>,
     },
 }
 
@@ -95,10 +96,10 @@ pub(crate) async fn inherit(execution: &Arc<Execution>, id: &Id, pending: &Pendi
     for executor in predecessors.unwrap_or_default().iter().rev() {
         match follow(execution, executor, id, pending).await {
             PriorAttempt::NotBegun => {}
-            PriorAttempt::Lost { has_died } => {
-                let has_died = has_died && pending.attempts.deaths.may_concern(executor.1);
-                if has_died || matches!(prior, PriorAttempt::NotBegun) {
-                    prior = PriorAttempt::Lost { has_died };
+            PriorAttempt::Lost { died } => {
+                let died = died.filter(|_| pending.attempts.deaths.may_concern(executor.1));
+                if died.is_some() || matches!(prior, PriorAttempt::NotBegun) {
+                    prior = PriorAttempt::Lost { died };
                 }
             }
             ended @ PriorAttempt::Ended(_) => {
@@ -120,8 +121,8 @@ async fn follow(execution: &Arc<Execution>, executor: &Executor, id: &Id, pendin
     loop {
         match ask(&keeper, &claim).await {
             ClaimReply::Unknown if !claim.waits => return PriorAttempt::NotBegun,
-            ClaimReply::Unknown => return PriorAttempt::Lost { has_died: false },
-            ClaimReply::Gone => return PriorAttempt::Lost { has_died: true },
+            ClaimReply::Unknown => return PriorAttempt::Lost { died: None },
+            ClaimReply::Gone => return PriorAttempt::Lost { died: Some(Process::of(*process)) },
             ClaimReply::Failed(mut failure, again) => {
                 failure.again = again;
                 return PriorAttempt::Ended(Err(failure));
