@@ -149,14 +149,15 @@ impl Job<'_> {
 
     /// Its time does not run while its progress waits for the nodes. Otherwise an outage would repeat each task that reports some.
     async fn time_out(&self, attempt: &Attempt) {
-        let mut deadline = attempt.timeout();
-        let began = Instant::now();
-        while let Some(left) = deadline.checked_sub(began.elapsed()).filter(|left| !left.is_zero()) {
+        let mut left = attempt.timeout();
+        while !left.is_zero() {
+            let began = Instant::now();
             tokio::time::sleep(left.min(POLL_PERIOD)).await;
             let storing_since = locked(&self.status.state).storing_since;
-            if attempt.has_full_buffer() && storing_since.is_some_and(|since| since.elapsed() >= POLL_PERIOD)
-            {
-                deadline = deadline.saturating_add(left.min(POLL_PERIOD));
+            let is_suspended = attempt.has_full_buffer()
+                && storing_since.is_some_and(|since| since.elapsed() >= POLL_PERIOD);
+            if !is_suspended {
+                left = left.saturating_sub(began.elapsed());
             }
         }
     }

@@ -116,6 +116,7 @@ fn simulate(app: Arc<dyn Fn() -> App + Send + Sync>, test: Arc<Test>) {
         let (app, test) = (Arc::clone(&app), Arc::clone(&test));
         async move {
             LOG.take();
+            world.set_limit("bytes of a value that is not read back", 1);
             BUILD.set("first");
             let nodes = world.start(1, move |builder: Builder| {
                 let starting = app().start(builder);

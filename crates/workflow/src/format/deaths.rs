@@ -5,6 +5,7 @@
 //!
 //! New attempts still begin beside that trial. If one of them is held back later, it explains the death, and the first hold is lifted.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use genserver::System;
@@ -25,12 +26,12 @@ pub(crate) struct Deaths {
     #[serde(skip_serializing_if = "is_default")]
     attempt: Exposure,
     /// The builds in which it is held back. With only one, a canary and its predecessor would release it in turn.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    held_in: Vec<String>,
+    #[serde(skip_serializing_if = "VecDeque::is_empty")]
+    held_in: VecDeque<String>,
     /// The process whose death has held it back.
     #[serde(skip_serializing_if = "Option::is_none")]
     blamed_for: Option<Process>,
-    /// The latest other ones. Another operation may be held back for each.
+    /// The first few others. Another operation may be held back for each.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unexplained: Vec<Process>,
 }
@@ -120,12 +121,14 @@ impl Deaths {
             self.count = self.count.saturating_add(1);
         }
         if matches!(attempt, Exposure::Trial(trial) if trial.is_alone) {
-            self.held_in.insert(0, build.to_owned());
+            self.held_in.push_front(build.to_owned());
             self.held_in.truncate(BUILDS_MAX);
             self.blamed_for = Some(process);
-        } else {
-            self.unexplained.insert(0, process);
-            self.unexplained.truncate(UNEXPLAINED_MAX);
+
+            // A process that was only cut off counts again. It must not lift this hold.
+            self.unexplained.retain(|earlier| *earlier != process);
+        } else if self.unexplained.len() < UNEXPLAINED_MAX {
+            self.unexplained.push(process);
         }
     }
 
@@ -134,8 +137,13 @@ impl Deaths {
         if self.blamed_for.is_some() { std::mem::take(&mut self.unexplained) } else { Vec::new() }
     }
 
-    pub(crate) fn is_blamed_for(&self, processes: &[Process]) -> bool {
-        self.blamed_for.is_some_and(|process| processes.contains(&process))
+    /// Lifts its latest hold if another operation explains that death. In a stream of bad inputs one always does, so that has a limit.
+    pub(crate) fn lift_hold_for(&mut self, explained: &[Process]) {
+        if self.count < FINAL_AFTER
+            && self.blamed_for.take_if(|process| explained.contains(process)).is_some()
+        {
+            self.held_in.pop_front();
+        }
     }
 
     /// Why its next attempt may have to wait.
@@ -170,6 +178,7 @@ const BUILDS_MAX: usize = 4;
 const UNEXPLAINED_MAX: usize = 4;
 /// In deaths.
 pub(crate) const ALONE_AFTER: u32 = 2;
+const FINAL_AFTER: u32 = 6;
 
 #[cfg(test)]
 mod tests {
@@ -199,6 +208,20 @@ mod tests {
             }
             deaths.add(Process(0), "a", 140_000);
             assert_eq!((deaths.count, deaths.hold("encode", "a").is_some()), (count, is_held));
+        }
+    }
+
+    #[test]
+    fn only_another_operation_lifts_a_hold_and_only_three_times() {
+        let mut deaths = suspect();
+        for is_held in [false, false, false, true] {
+            deaths.begin_attempt(Some(Trial { process: 7, is_alone: true }), 130_000);
+            deaths.add(Process(0), "a", 140_000);
+            let own = deaths.take_explained();
+            deaths.lift_hold_for(&own);
+            assert!(deaths.hold("encode", "a").is_some());
+            deaths.lift_hold_for(&[Process(0)]);
+            assert_eq!(deaths.hold("encode", "a").is_some(), is_held);
         }
     }
 

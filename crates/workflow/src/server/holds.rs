@@ -97,9 +97,7 @@ impl HandleCast<LiftHolds> for Server {
     async fn cast(&mut self, LiftHolds { explained }: LiftHolds, cx: &mut Cx<Self>) -> Outcome {
         let was_held = self.hold(cx).is_some();
         for pending in self.pending.values_mut() {
-            if pending.attempts.deaths.is_blamed_for(&explained) {
-                pending.attempts.deaths.lift_hold();
-            }
+            pending.attempts.deaths.lift_hold_for(&explained);
         }
         if was_held && self.hold(cx).is_none() {
             self.retry(cx).await;
@@ -108,7 +106,7 @@ impl HandleCast<LiftHolds> for Server {
     }
 }
 
-/// Each gets a message in one turn.
+/// One turn sends a message to each run of a page.
 const RUNS_AT_ONCE: usize = 64;
 const PAGE_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
