@@ -38,13 +38,8 @@ impl Fleet {
             _ => return self.drain(name, Duration::from_millis(random.below(3_000))).await,
         }
         world.run_for(CUT_OFF).await;
-    }
-
-    pub(super) fn reconnect(&self) {
-        self.load.world.heal();
-        for name in self.workers.names() {
-            self.load.world.resume(&name);
-        }
+        // The nemesis may be waiting for its shutdown.
+        world.resume(name);
     }
 
     async fn drain(&self, name: &str, within: Duration) {

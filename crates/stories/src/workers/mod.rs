@@ -41,7 +41,7 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
     stage.on_the_client(&load, Load::start_runs);
     tokio::join!(world.nemesis(plan.faults, plan.storm), fleet.disturb());
     load.end_storm();
-    fleet.reconnect();
+    world.heal();
     if has_deadly_run {
         load.await_hold(&stage).await;
     }

@@ -121,6 +121,7 @@ fn seeds_that_have_failed_pass() {
         (collections::STORY, 2_843), // a leader wants a voter on a node that has already drained
         (transactions::STORY, 1_293), // the clocks leap twice before a reminder has run
         (transactions::STORY, 9_284), // two nodes leave while the others are down
+        (workers::STORY, 999_017), // a paused worker is shut down
     ] {
         one_seed(story, Faults::all(), seed);
     }
