@@ -68,13 +68,14 @@ fn an_older_worker_does_not_ignore_a_new_field() {
     }
     on_site(marked, async |site| {
         site.add_worker(|| {
-            Worker::new().task(Task::named("work"), |old: Old, attempt| sleep(old.seconds, attempt))
+            Worker::new()
+                .task(Task::named("work"), async |_: Old, attempt| Ok(note(key_of(&attempt)).to_string()))
         })
         .await;
         site.begin("marked", 1).await;
         site.begin("plain", 0).await;
         let summary = site.after(5, "marked").await;
-        assert_eq!(log(), "+plain -plain");
+        assert_eq!(log(), "plain");
         assert!(summary.pending["work"].last_error.as_ref().unwrap().contains("`watermark`"), "{summary:?}");
         Ok(())
     });
