@@ -229,7 +229,7 @@ impl Server {
     async fn lose_task(&mut self, id: &Id, has_died: bool, cx: &mut Cx<Self>) {
         self.change(cx, |mut turn| match turn.pending(id).state() {
             State::OnWorker { claim, .. } => {
-                turn.lose_attempt(id, "task", has_died.then_some(Process::of(claim)))
+                turn.lose_attempt(id, "task", has_died.then_some(Process::of(claim)));
             }
             _ => turn.pending(id).set_state(State::Ready),
         });
