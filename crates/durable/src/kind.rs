@@ -17,7 +17,7 @@ use self::any::{decode, decode_whole};
 use crate::client::TIMEOUT_MAX;
 use crate::first_state::FirstState;
 use crate::format::encoding::trust::Trust;
-use crate::indexes::function::Function;
+use crate::indexes::function::{Function, IndexValues};
 use crate::reminders::Retry;
 use crate::server::JsonCheck;
 
@@ -171,6 +171,18 @@ impl<S: GenServer + Wire> Kind<S> {
         I: IntoIterator<Item: Serialize>,
     {
         self.with_index(name, Function::new(values, Some(revision)))
+    }
+
+    /// Like `index_with_revision`, for values of any type.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn index_of_values(
+        self,
+        name: &str,
+        revision: &str,
+        values: impl Fn(&S) -> IndexValues + Send + Sync + 'static,
+    ) -> Self {
+        self.with_index(name, Function::of_values(values, revision))
     }
 
     pub(crate) fn with_index(mut self, name: &str, function: Function<S>) -> Self {

@@ -104,6 +104,8 @@ pub use format::encoding::{Value, ValueError};
 #[doc(hidden)]
 pub use format::wire::Answered;
 pub use genserver;
+#[doc(hidden)]
+pub use indexes::function::IndexValues;
 pub use kind::Kind;
 pub use member::Member;
 pub use netkernel;

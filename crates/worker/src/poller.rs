@@ -96,7 +96,7 @@ impl Poller {
         let stopped = async move { tasks.stopped().await };
         self.kind
             .link
-            .listen(move |news| poller.receive(news), stopped, self.tasks.guard())
+            .listen(move |news| poller.receive(news), stopped, Some(self.tasks.guard()))
             .map_err(|_| StartError::Stopped)
     }
 

@@ -52,7 +52,7 @@
 //! # Module map
 //!
 //! - In the function: [`Workflow`], [`Operation`], [`Step`], [`BlockingStep`], [`Saga`], [`Retry`] and [`Failure`].
-//! - Outside: the [`names`], [`Kind`], [`Limits`], [`Workflows`], [`Run`] and [`Updates`].
+//! - Outside: the [`names`], [`Kind`], [`Limits`], [`Workflows`], [`Run`], [`Updates`], [`Views`] and [`Listing`].
 //! - For an operator: [`Summary`], [`Selection`], [`Resume`], [`QueueHandle`], [`Timetable`] and [`DeployCheck`].
 //!
 //! The source has five layers, and none uses a higher one. [`design`] has the rules.
@@ -81,6 +81,7 @@ pub use client::kind::Kind;
 pub use client::queue::QueueHandle;
 pub use client::selection::{Selection, Tally};
 pub use client::updates::Updates;
+pub use client::views::{Listing, Viewed, Views};
 #[doc(hidden)]
 pub use client::worker as __worker;
 pub use client::{Command, Run, Workflows};
@@ -94,7 +95,7 @@ pub use format::journal::{Entry, Progress, Sort};
 pub use format::payload::Payload;
 pub use format::pending::Pending;
 pub use format::rewind::{Resume, ResumeDetails, Resumed};
-pub use format::summary::{Status, Summary, Warning};
+pub use format::summary::{RunInfo, Status, Summary, Warning};
 pub use format::task::TASK_PREFIX;
 pub use format::timetable::{Overlap, PastRun, Timetable};
 pub use format::wire::KIND_PREFIX;

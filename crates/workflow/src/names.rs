@@ -1,22 +1,27 @@
-//! Constants that name a workflow, a signal, a queue or a task, once for the whole program. [`durable::names`] has those of the store.
+//! Constants that name a workflow, its view, a signal, a queue or a task, once for the whole program. [`durable::names`] has those of the store.
 
+use std::any::Any;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use durable::names::{Name, checked};
-use durable::{Caller, Service, SpawnError, Store};
+use durable::names::{Name, SortKey, checked};
+use durable::{Caller, IndexValues, Service, SpawnError, Store};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::Workflows;
 use crate::client::kind::Kind;
 use crate::client::queue::QueueHandle;
+use crate::client::views::{Listing, Views};
+use crate::execution::definition::{IndexFunction, Indexes};
 use crate::format::journal::NAME_BYTES_MAX;
 use crate::format::payload::Payload;
+use crate::format::summary::RunInfo;
 use crate::format::task::TASK_PREFIX;
 use crate::format::wire::KIND_PREFIX;
 use crate::queue::{self, Limits, QUEUE_PREFIX, Retired};
+use crate::server::views::UNINDEXED_PREFIX;
 use crate::server::{self, ResultType};
 
 /// A kind of workflows with the input `I` and the result `O`. Its handle is [`Workflows`].
@@ -36,6 +41,20 @@ impl<I, O> Flow<I, O> {
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.name
+    }
+
+    /// Gives the [view](crate::Workflow::set_view) of its runs a type.
+    #[must_use]
+    pub const fn view<V>(self) -> View<V>
+    where
+        I: 'static,
+        O: 'static,
+    {
+        View {
+            flow: self.name,
+            indexes_in: |kind| Some(&mut kind.downcast_mut::<Kind<I, O>>()?.indexes),
+            value: PhantomData,
+        }
     }
 
     /// Lets a node execute the runs of this kind. Those that it begins are [strict](crate#strict-and-lenient-runs).
@@ -65,6 +84,87 @@ impl<I, O> Name for Flow<I, O> {
 
     fn handle(self, store: &Caller) -> Workflows<I, O> {
         Workflows::new(store, self.name)
+    }
+}
+
+/// The value `V` that each run of a kind [shows](crate::Workflow::set_view), from [`Flow::view`]. Its handle is [`Views`].
+pub struct View<V> {
+    flow: &'static str,
+    /// Finds them in a [`Kind`] with the types of its flow.
+    indexes_in: fn(&mut dyn Any) -> Option<&mut Indexes>,
+    value: PhantomData<fn(V) -> V>,
+}
+
+impl<V> View<V> {
+    /// The name of its kind.
+    #[must_use]
+    pub const fn flow(self) -> &'static str {
+        self.flow
+    }
+
+    /// An index with a name of at most 54 bytes. `values` returns the values under which a run is found: none, one, or up to 64.
+    ///
+    /// It must be a pure function. The index changes in the same write as the view or the status. A run without a view is not in it.
+    #[must_use]
+    pub const fn index<K: SortKey>(
+        self,
+        name: &'static str,
+        values: fn(&V, &RunInfo) -> Vec<K>,
+    ) -> ViewIndex<V, K> {
+        ViewIndex { view: self, name: checked(name, 64 - UNINDEXED_PREFIX.len()), values }
+    }
+}
+
+impl<V> Name for View<V> {
+    type Handle = Views<V>;
+
+    fn handle(self, store: &Caller) -> Views<V> {
+        Views::new(store, self.flow)
+    }
+}
+
+/// An index of runs by values `K` of their views, from [`View::index`]. Its handle is a [`Listing`].
+pub struct ViewIndex<V, K> {
+    view: View<V>,
+    name: &'static str,
+    values: fn(&V, &RunInfo) -> Vec<K>,
+}
+
+impl<V, K> ViewIndex<V, K> {
+    /// The view that it orders.
+    #[must_use]
+    pub const fn view(self) -> View<V> {
+        self.view
+    }
+
+    /// On the command line it is `view:<name>`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.name
+    }
+}
+
+impl<V: DeserializeOwned + 'static, K: SortKey> ViewIndex<V, K> {
+    /// Like [`Kind::indexed_by`]. `None` if that is no kind with the types of its flow.
+    #[doc(hidden)]
+    pub fn add_to_kind(self, kind: &mut dyn Any) -> Option<()> {
+        self.add_to((self.view.indexes_in)(kind)?);
+        Some(())
+    }
+
+    pub(crate) fn add_to(self, indexes: &mut Indexes) {
+        let function: IndexFunction = Arc::new(move |view, run, system| {
+            IndexValues::of(|| Some((self.values)(&view.decode_in(system).ok()?, run)))
+        });
+        indexes.push((self.name, function));
+    }
+}
+
+impl<V: DeserializeOwned, K: SortKey> Name for ViewIndex<V, K> {
+    type Handle = Listing<V, K>;
+
+    fn handle(self, store: &Caller) -> Listing<V, K> {
+        Listing::new(self.view.handle(store), self.name)
     }
 }
 
@@ -191,44 +291,23 @@ impl<I, O> Name for Task<I, O> {
     }
 }
 
-impl<I, O> Copy for Task<I, O> {}
+/// A derive would require these traits of the type parameters too.
+macro_rules! constants {
+    ($($constant:ident<$($parameter:ident),*>.$name:ident),*) => {$(
+        impl<$($parameter),*> Copy for $constant<$($parameter),*> {}
 
-impl<I, O> Clone for Task<I, O> {
-    fn clone(&self) -> Self {
-        *self
-    }
+        impl<$($parameter),*> Clone for $constant<$($parameter),*> {
+            fn clone(&self) -> Self {
+                *self
+            }
+        }
+
+        impl<$($parameter),*> fmt::Debug for $constant<$($parameter),*> {
+            fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+                formatter.debug_tuple(stringify!($constant)).field(&self.$name).finish()
+            }
+        }
+    )*};
 }
 
-impl<I, O> fmt::Debug for Task<I, O> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_tuple("Task").field(&self.name).finish()
-    }
-}
-
-impl<I, O> Copy for Flow<I, O> {}
-
-impl<I, O> Clone for Flow<I, O> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<I, O> fmt::Debug for Flow<I, O> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_tuple("Flow").field(&self.name).finish()
-    }
-}
-
-impl<T> Copy for Signal<T> {}
-
-impl<T> Clone for Signal<T> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<T> fmt::Debug for Signal<T> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_tuple("Signal").field(&self.name).finish()
-    }
-}
+constants!(Flow<I, O>.name, View<V>.flow, ViewIndex<V, K>.name, Signal<T>.name, Task<I, O>.name);

@@ -60,6 +60,15 @@ impl Declarations {
     ) {
         let extend =
             |settings: AnySettings| Some(Box::new(extend(*settings.downcast().ok()?)) as AnySettings);
+        self.extend_any(owner, label, extend);
+    }
+
+    pub(super) fn extend_any(
+        &mut self,
+        owner: Label,
+        label: Label,
+        extend: impl FnOnce(AnySettings) -> Option<AnySettings> + Send + 'static,
+    ) {
         self.extensions.push(Extension { owner, label, extend: Box::new(extend) });
     }
 

@@ -1,11 +1,12 @@
 //! The declarations of workflows.
 
 use durable::Caller;
+use durable::names::SortKey;
 use genserver::Resources;
 use netkernel::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use workflow::names::{Flow, Queue, Signal, Task};
+use workflow::names::{Flow, Queue, Signal, Task, ViewIndex};
 use workflow::{DeployCheck, Failure, Kind, Limits, Workflow};
 
 use super::App;
@@ -51,6 +52,13 @@ impl App {
             Box::pin(async move { runs.check_deploy(kind).await })
         });
         self.flows.push((flow.name(), check_runs));
+        self
+    }
+
+    /// Declares an index of a workflow's [view](Workflow::set_view). Runs that are already stored are indexed in the background.
+    pub fn view_index<V: DeserializeOwned + 'static, K: SortKey>(mut self, index: ViewIndex<V, K>) -> Self {
+        let extend = move |mut kind: AnySettings| index.add_to_kind(&mut *kind).map(|()| kind);
+        self.declarations.extend_any(("workflow", index.view().flow()), ("index", index.name()), extend);
         self
     }
 

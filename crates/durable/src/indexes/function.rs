@@ -23,6 +23,22 @@ pub(crate) struct Function<S> {
     fingerprint: OnceLock<Fingerprint>,
 }
 
+/// The values of one state in an index, for a layer that handles a failing function itself.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct IndexValues(Vec<Bytes>);
+
+impl IndexValues {
+    /// `None` if the function fails or panics, or its values are over a limit.
+    pub fn of<K: Serialize>(values: impl FnOnce() -> Option<Vec<K>>) -> Option<Self> {
+        let encode = || {
+            let values = values().filter(|values| values.len() <= VALUES_MAX)?;
+            values.iter().map(|value| ordered::encode(value).ok()).collect::<Option<_>>()
+        };
+        contain(encode).ok()?.map(Self)
+    }
+}
+
 type Encoder<S> = dyn Fn(&S) -> Result<Vec<Bytes>, String> + Send + Sync;
 
 impl<S: 'static> Function<S> {
@@ -38,6 +54,18 @@ impl<S: 'static> Function<S> {
             values: Box::new(encoded),
             code: (size_of::<F>() == 0).then(|| hash(TypeId::of::<(S, F)>(), 0)),
             revision: revision.map(str::to_owned),
+            fingerprint: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn of_values(
+        values: impl Fn(&S) -> IndexValues + Send + Sync + 'static,
+        revision: &str,
+    ) -> Self {
+        Self {
+            values: Box::new(move |state| Ok(values(state).0)),
+            code: None,
+            revision: Some(revision.to_owned()),
             fingerprint: OnceLock::new(),
         }
     }

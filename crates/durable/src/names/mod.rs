@@ -181,8 +181,14 @@ impl<S, K: SortKey> Name for Index<S, K> {
     type Handle = Query<K, String>;
 
     fn handle(self, store: &Caller) -> Self::Handle {
-        store.kind::<S>(self.kind.name).index(self.name).with_exact_keys().in_order(Order::AsWritten)
+        declared_index(&store.kind::<S>(self.kind.name), self.name)
     }
+}
+
+/// The handle of an [`Index`]. It is public for the indexes of workflows.
+#[doc(hidden)]
+pub fn declared_index<S, K: SortKey>(kind: &Durable<S>, name: &str) -> Query<K, String> {
+    kind.index(name).with_exact_keys().in_order(Order::AsWritten)
 }
 
 /// The [`Field`](crate::names::Field) of a collection in a kind's state: `field!(CUSTOMERS, history)`, or `field!(SHOPS, carts.open)`.
@@ -204,6 +210,14 @@ pub struct Field<C> {
     name: &'static str,
     keys: StateKeys,
     collection: PhantomData<fn() -> C>,
+}
+
+impl<C> Field<C> {
+    /// The name of its kind.
+    #[must_use]
+    pub const fn kind(self) -> &'static str {
+        self.kind
+    }
 }
 
 /// Reads a [`Field`] of any key. No handler runs.

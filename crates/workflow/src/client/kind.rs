@@ -7,6 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use durable::names::SortKey;
 use durable::{Caller, Schedule, SpawnError};
 use genserver::Resources;
 use genserver::cbor::Form;
@@ -15,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::execution::busy_keys::BusyKeys;
-use crate::execution::definition::{Admission, Check, Definition, Function, InputType, OfInput};
+use crate::execution::definition::{Admission, Check, Definition, Function, Indexes, InputType, OfInput};
 use crate::execution::handover::Records;
 use crate::execution::retry::Retry;
 use crate::execution::runtime::{can_isolate, isolated};
@@ -52,6 +53,7 @@ pub struct Kind<I, O> {
     function: Function,
     signals: BTreeMap<String, Check>,
     readers: Readers,
+    pub(crate) indexes: Indexes,
     retry: Retry,
     step_timeout: Duration,
     concurrent_steps: usize,
@@ -90,6 +92,7 @@ where
             }),
             signals: BTreeMap::new(),
             readers: Readers::default().with::<I>(),
+            indexes: Vec::new(),
             retry: Retry::default(),
             step_timeout: Duration::from_secs(60),
             concurrent_steps: 10_000,
@@ -120,6 +123,15 @@ where
         let check = Check { fits: Payload::check_exact::<T>, unknown_field: Payload::field_unknown_to::<T> };
         self.signals.insert(signal.name().to_owned(), check);
         self.read_back::<T>()
+    }
+
+    /// Maintains an index of its view. Runs that are already stored are indexed in the background.
+    pub fn indexed_by<V: DeserializeOwned + 'static, K: SortKey>(
+        mut self,
+        index: names::ViewIndex<V, K>,
+    ) -> Self {
+        index.add_to(&mut self.indexes);
+        self
     }
 
     /// Reads each result, signal or progress of this type back, and rejects one that would arrive as another variant of an untagged enum.
@@ -269,6 +281,7 @@ where
             },
             signals: self.signals,
             readers: self.readers,
+            indexes: self.indexes,
             retry: self.retry,
             step_timeout: self.step_timeout,
             steps: Slots::new(self.concurrent_steps),

@@ -8,6 +8,7 @@ mod pages;
 pub(crate) mod queue;
 pub(crate) mod selection;
 pub(crate) mod updates;
+pub(crate) mod views;
 pub mod worker;
 
 use std::fmt;

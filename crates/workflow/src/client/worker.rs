@@ -14,8 +14,8 @@ pub use crate::execution::blocking::{Emitted, Emitter, on_thread};
 pub use crate::execution::polling::{locked, text_of};
 pub use crate::execution::runtime::isolated;
 pub use crate::execution::trials::Seat;
-use crate::format::deaths::Process;
 pub use crate::format::deaths::Suspicion;
+use crate::format::deaths::{Process, Trial};
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
 use crate::format::payload::Payload;
@@ -51,6 +51,12 @@ impl Link {
         })
     }
 
+    /// For a worker whose requests arrive at any node. Its random id is also its claim.
+    #[must_use]
+    pub fn on_behalf_of(self, id: u64) -> Self {
+        Self { id, ..self }
+    }
+
     /// The store that it calls.
     #[must_use]
     pub fn store(&self) -> &Caller {
@@ -62,7 +68,7 @@ impl Link {
         &self,
         receive: impl Fn(News) + Send + 'static,
         stopped: impl Future<Output = ()> + Send + 'static,
-        guard: StopGuard,
+        guard: Option<StopGuard>,
     ) -> Result<(), genserver::StartError> {
         Listener::start(self.store.system(), self.id, Box::new(receive), Box::pin(stopped), guard)
     }
@@ -82,7 +88,25 @@ impl Link {
 
     /// Asks for the input. A repetition has the same `claim`.
     pub async fn begin(&self, offer: &Offer, claim: u64, seat: Option<&Seat>) -> Result<Permission, Error> {
-        let trial = seat.map(|seat| seat.trial(self.id));
+        self.begin_as(offer, claim, seat.map(|seat| seat.trial(self.id))).await
+    }
+
+    /// Like [`begin`](Self::begin), for a caller that orders the trials of its worker itself.
+    pub async fn begin_trial(
+        &self,
+        offer: &Offer,
+        claim: u64,
+        suspicion: Suspicion,
+    ) -> Result<Permission, Error> {
+        self.begin_as(
+            offer,
+            claim,
+            Some(Trial { process: self.id, is_alone: suspicion.time_alone().is_some() }),
+        )
+        .await
+    }
+
+    async fn begin_as(&self, offer: &Offer, claim: u64, trial: Option<Trial>) -> Result<Permission, Error> {
         Ok(self
             .run(offer)
             .call(BeginTask { offer: offer.clone(), claim, worker: self.name.clone(), trial })

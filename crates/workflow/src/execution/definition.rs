@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use durable::{Caller, DurableAddr, Schedule};
+use durable::{Caller, DurableAddr, IndexValues, Schedule};
 use genserver::cbor::Form;
 use genserver::{Resources, System};
 use netkernel::BoxFuture;
@@ -26,12 +26,19 @@ use crate::format::error::Error;
 use crate::format::journal::check_name;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::readers::Readers;
+use crate::format::summary::RunInfo;
 use crate::format::ticket::Place;
 use crate::format::timetable::Overlap;
 use crate::format::wire::{CheckFields, KIND_PREFIX, Signal};
 use crate::replay::Replay;
 
 pub(crate) type Function = Box<dyn Fn(Arc<Execution>, Payload) -> BoxFuture<'static, Recorded> + Send + Sync>;
+
+/// Those of a kind's view, with their names.
+pub(crate) type Indexes = Vec<(&'static str, IndexFunction)>;
+
+/// The values of a view in an index. `None` if it has another type, or a value cannot be stored.
+pub(crate) type IndexFunction = Arc<dyn Fn(&Payload, &RunInfo, &System) -> Option<IndexValues> + Send + Sync>;
 
 /// The queue that admits whole runs, and how an input gives a run its place there.
 #[derive(Default)]
@@ -74,6 +81,7 @@ pub(crate) struct Definition {
     pub(crate) input: InputType,
     pub(crate) signals: BTreeMap<String, Check>,
     pub(crate) readers: Readers,
+    pub(crate) indexes: Indexes,
     pub(crate) retry: Retry,
     pub(crate) step_timeout: Duration,
     pub(crate) steps: Slots,

@@ -160,7 +160,7 @@ impl Driver<'_> {
             return Next::Again;
         }
         shared.is_idle = is_idle;
-        if must_cancel || is_idle || shared.label != shared.stored_label || shared.replay.has_updates() {
+        if must_cancel || is_idle || shared.has_new_listing() || shared.replay.has_updates() {
             execution.flush(&mut shared);
         }
         Next::Work

@@ -82,6 +82,9 @@ pub(crate) struct Shared {
     pub(crate) label: Option<String>,
     /// The label that the server has.
     pub(crate) stored_label: Option<String>,
+    /// The view that the function has set since the server last took one.
+    pub(crate) view: Option<Payload>,
+    pub(crate) stored_view: Option<Payload>,
     /// The function has been passive for long enough to leave memory.
     pub(crate) is_idle: bool,
     /// The function has been dropped.
@@ -156,6 +159,11 @@ impl Shared {
         }
         self.reports.push_back((id, Report::Withdrawn(withdrawal)));
         true
+    }
+
+    /// Whether the function has changed its label or its view.
+    pub(crate) fn has_new_listing(&self) -> bool {
+        self.label != self.stored_label || (self.view.is_some() && self.view != self.stored_view)
     }
 
     /// Whether only the server can continue the run, so that the function may leave memory.

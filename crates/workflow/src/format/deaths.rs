@@ -81,6 +81,14 @@ impl Process {
     }
 }
 
+impl Suspicion {
+    /// For how long no other such trial may begin in its process, unless this is its first.
+    #[must_use]
+    pub fn time_alone(self) -> Option<Duration> {
+        (self.deaths >= ALONE_AFTER).then_some(self.window)
+    }
+}
+
 impl Deaths {
     pub(crate) fn suspicion(&self) -> Option<Suspicion> {
         let window = Duration::from_millis(self.lifetime_ms.saturating_mul(3) / 2).max(WINDOW_MIN);

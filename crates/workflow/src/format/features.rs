@@ -58,6 +58,8 @@ pub(crate) struct Features {
     pub(crate) threads: bool,
     /// Tasks run on workers.
     pub(crate) tasks: bool,
+    /// A run keeps its view.
+    pub(crate) views: bool,
 }
 
 impl Features {
@@ -100,6 +102,7 @@ impl Features {
             deaths: version_4,
             threads: version_4,
             tasks: version_4,
+            views: version_4,
         }
     }
 

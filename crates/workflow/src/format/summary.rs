@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
@@ -84,6 +84,9 @@ pub struct Summary {
     /// How many tasks and blocking steps it has given up that have not stopped yet. It begins no operation meanwhile.
     #[serde(default)]
     pub stopping: u64,
+    /// Its [view](crate::Workflow::set_view).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub view: Option<Payload>,
     #[serde(default)]
     pub(crate) mode: Mode,
     #[serde(default)]
@@ -92,6 +95,16 @@ pub struct Summary {
     pub(crate) earlier_waits: BTreeMap<String, Pending>,
     #[serde(default)]
     pub(crate) edition: Edition,
+}
+
+/// What the [index of a view](crate::names::View::index) knows about a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunInfo {
+    /// Its status.
+    pub status: Status,
+    /// When it was started.
+    pub started: SystemTime,
 }
 
 /// A problem that has not stopped its run, such as a signal that was set aside. `doctor` reports it for a day.
@@ -163,6 +176,8 @@ impl Status {
         }
     }
 }
+
+impl durable::names::SortKey for Status {}
 
 impl fmt::Display for Status {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -13,6 +13,7 @@ use crate::format::failure::{Again, Failure};
 use crate::format::journal::Nonce;
 use crate::format::payload::Payload;
 use crate::format::ticket::Ticket;
+use crate::format::wire::KIND_PREFIX;
 
 /// A kind of tasks is the queue with this before its name.
 pub const TASK_PREFIX: &str = "task:";
@@ -196,6 +197,12 @@ impl Offer {
         &self.run
     }
 
+    /// Whether it can be an offer of this kind of tasks.
+    #[must_use]
+    pub fn is_for(&self, task: &str) -> bool {
+        self.ticket.queue.strip_prefix(TASK_PREFIX) == Some(task) && self.run.starts_with(KIND_PREFIX)
+    }
+
     /// The name of the operation.
     #[must_use]
     pub fn operation(&self) -> &str {
@@ -210,6 +217,12 @@ impl Offer {
 }
 
 impl Assignment {
+    /// Leaves only what an update or an outcome needs.
+    #[must_use]
+    pub fn without_input(self) -> Self {
+        Self { input: Payload::unit(), trace: Bytes::new(), ..self }
+    }
+
     /// As [`Step::idempotency_key`](crate::Step::idempotency_key).
     #[must_use]
     pub fn idempotency_key(&self) -> String {

@@ -7,6 +7,7 @@ mod pairing;
 mod performing;
 pub(crate) mod saga;
 pub(crate) mod scopes;
+mod view;
 
 use std::any::{Any, type_name};
 use std::fmt;

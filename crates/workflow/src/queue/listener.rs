@@ -12,7 +12,7 @@ pub(crate) struct Listener {
     receive: Box<dyn Fn(News) + Send>,
     /// Until `init`.
     stopped: Option<BoxFuture<'static, ()>>,
-    _guard: StopGuard,
+    _guard: Option<StopGuard>,
 }
 
 struct Stop;
@@ -23,7 +23,7 @@ impl Listener {
         worker: u64,
         receive: Box<dyn Fn(News) + Send>,
         stopped: BoxFuture<'static, ()>,
-        guard: StopGuard,
+        guard: Option<StopGuard>,
     ) -> Result<(), StartError> {
         let listener = Self { receive, stopped: Some(stopped), _guard: guard };
         system.spawn(name(worker), listener).unlisted().begin().map(drop)

@@ -34,6 +34,7 @@ mod stopping;
 pub(crate) mod survey;
 mod tasks;
 mod turn;
+pub(crate) mod views;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -197,6 +198,9 @@ struct Extras {
     /// They outlast the end of the run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stopping: Vec<Stopping>,
+    /// It outlasts a restart, and the end of the run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    view: Option<Payload>,
 }
 
 /// The callers that wait for the run's end.
@@ -215,7 +219,7 @@ struct Dismiss;
 pub(crate) fn kind(definition: Arc<Definition>) -> durable::Kind<Server> {
     // No code of the user's computes these indexes, so a deploy of the same release leaves them as they are.
     let release = env!("CARGO_PKG_VERSION");
-    durable::Kind::new(|_| Server::default())
+    views::with_indexes(durable::Kind::new(|_| Server::default()), &definition)
         .index_with_revision(BY_STATUS, release, |run: &Server| Some((run.status()?, time(run.started_ms))))
         .index_with_revision(BY_LABEL, release, |run: &Server| {
             run.label.clone().map(|(label, since_ms)| (label, time(since_ms)))
@@ -293,6 +297,7 @@ impl Server {
             timetable: self.extras.timetable.as_deref().cloned(),
             resumed: self.extras.resumed.clone(),
             stopping: self.extras.stopping.len() as u64,
+            view: self.extras.view.clone(),
             mode: self.checks.mode,
             edition: self.checks.edition,
             reconciled: self.checks.reconciled,
@@ -352,6 +357,7 @@ impl Extras {
             commands,
             task_calls,
             stopping,
+            view,
         } = self;
         let has_rows = spill.is_some() || !large.is_empty() || children.is_some() || task_calls.is_some();
         let has_links =
@@ -366,6 +372,7 @@ impl Extras {
             && stale_progress.is_empty()
             && commands.is_empty()
             && stopping.is_empty()
+            && view.is_none()
     }
 }
 

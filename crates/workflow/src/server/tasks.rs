@@ -118,11 +118,12 @@ impl Server {
             first_value: pending.attempts.emitted,
             trace: self.trace.clone(),
         });
-        if let State::OnWorker { claim: begun, .. } = pending.state() {
-            return if begun == claim { granted } else { Permission::Refused };
-        }
+        // Also for a repetition, because a worker over HTTP learns of its trial only with the answer.
         if let (Some(suspicion), None) = (pending.attempts.deaths.suspicion(), trial) {
             return Permission::Suspected(suspicion);
+        }
+        if let State::OnWorker { claim: begun, .. } = pending.state() {
+            return if begun == claim { granted } else { Permission::Refused };
         }
         let id = pending.id(&offer.operation);
         self.change(cx, |mut turn| {

@@ -59,6 +59,7 @@ impl Server {
             shared.replay.end_turn(&self.pending, self.is_cancelled);
             shared.replay.has_stopping_attempts = !self.extras.stopping.is_empty();
             shared.stored_label = self.label.clone().map(|(label, _)| label);
+            shared.stored_view.clone_from(&self.extras.view);
             execution.polls.notify();
         }
         result
@@ -149,6 +150,7 @@ impl Turn<'_> {
     fn flush(&mut self, may_follow: bool) -> Next {
         let bytes = self.store_batch();
         self.store_verdict();
+        self.store_view();
         let (Some(shared), Some(running)) = (self.shared.as_deref_mut(), &self.run.running) else {
             return Next::Stay;
         };

@@ -1,0 +1,64 @@
+//! The view that a function shows of its run, and the indexes over it.
+//!
+//! A function of an index that fails would roll back each turn, even the one that stores a better view. So such a run goes on, and is
+//! listed in a second index, which fails the queries of the first.
+
+use std::sync::Arc;
+
+use durable::{IndexValues, Kind};
+
+use super::Server;
+use super::turn::Turn;
+use crate::execution::definition::Definition;
+use crate::format::error::Error;
+use crate::format::features::Features;
+use crate::format::journal::time;
+use crate::format::summary::RunInfo;
+use crate::replay::End;
+
+impl Turn<'_> {
+    /// A replay sets all earlier views again, so only one that has reached the end of its journal counts.
+    pub(super) fn store_view(&mut self) {
+        let Some(shared) = self.shared.as_deref_mut().filter(|shared| shared.view.is_some()) else { return };
+        let is_current = match shared.end {
+            Some(End::Returned(_) | End::Restarted(_)) => true,
+            Some(End::Paused(_)) => shared.replay.unreached_after(0).next().is_none(),
+            None => shared.replay.is_settled(),
+        };
+        if !is_current {
+            return;
+        }
+        let view = shared.view.take();
+        if Features::of(self.cx).views {
+            self.run.extras.view = view;
+        } else {
+            self.run.warn(&Error::needs_version(4, "views").to_string(), self.cx);
+        }
+    }
+}
+
+pub(super) fn with_indexes(mut kind: Kind<Server>, definition: &Definition) -> Kind<Server> {
+    for (name, function) in &definition.indexes {
+        let function = Arc::clone(function);
+        let system = definition.store.system().clone();
+        let values = move |run: &Server| match (&run.extras.view, run.status()) {
+            (Some(view), Some(status)) => {
+                function(view, &RunInfo { status, started: time(run.started_ms) }, &system)
+            }
+            _ => Some(IndexValues::default()),
+        };
+        let checked = values.clone();
+        kind = kind
+            .index_of_values(&[INDEX_PREFIX, name].concat(), &definition.build, move |run| {
+                values(run).unwrap_or_default()
+            })
+            .index_with_revision(&[UNINDEXED_PREFIX, name].concat(), &definition.build, move |run| {
+                checked(run).is_none().then_some(run.started_ms)
+            });
+    }
+    kind
+}
+
+/// It keeps a program's names apart from those of the engine.
+pub(crate) const INDEX_PREFIX: &str = "view:";
+pub(crate) const UNINDEXED_PREFIX: &str = "unindexed:";
