@@ -44,6 +44,8 @@ page!(operations, "/pages/operations.md");
 page!(own_layer, "/pages/own-layer.md");
 page!(python, "/pages/python.md");
 page!(queues, "/pages/queues.md");
+page!(http, "/pages/http.md");
+page!(views, "/pages/views.md");
 page!(workers, "/pages/workers.md");
 page!(replay, "/pages/replay.md");
 page!(replay_rules, "/pages/replay-rules.md");

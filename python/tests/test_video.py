@@ -1,6 +1,7 @@
 """`examples/video` on real processes, which are deployed and killed under load."""
 
 import contextlib
+import json
 import os
 import threading
 from collections import Counter
@@ -12,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from clusterluck import CallFailed, Client
-from video_site import ENCODERS, NODES, TRANSCRIBERS, VIDEO, Site
+from video_site import ENCODERS, NODES, TRANSCRIBERS, VIDEO, Site, upload_path
 from waiting import PATIENCE, until
 
 pytestmark = pytest.mark.skipif(not VIDEO.exists(), reason="`cargo xtask python` builds the example")
@@ -28,9 +29,7 @@ READERS = {"frames": ENCODERS, "audio": TRANSCRIBERS}
 def site(cookie_file: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with contextlib.ExitStack() as stack:
         site = Site(tmp_path_factory.mktemp("video"), cookie_file, stack)
-        for node in NODES:
-            site.start(node)
-        site.until_ready()
+        site.start_nodes()
         for worker in ENCODERS + TRANSCRIBERS:
             site.start(worker)
         yield site
@@ -49,7 +48,7 @@ class Tenant:
         self.site = site
         self.name = name
         self.keys: list[str] = []
-        assert site.request("PUT", f"/tenants/{name}", 1_000) == (200, "")
+        assert site.request("POST", f"/api/servers/tenants/{name}/set_quota", {"minutes": 1_000}) == (200, "null")
 
     def upload(self, id: str, *, minutes: str = "0.1", **files: bytes | None) -> str:
         """A file that is `None` becomes a named pipe, so that its task runs until `release`."""
@@ -61,7 +60,7 @@ class Tenant:
                 os.mkfifo(folder / name)
             else:
                 (folder / name).write_bytes(content)
-        assert self.site.request("PUT", f"/uploads/{key}", minutes) == (200, "")
+        assert self.site.request("PUT", upload_path(key), {"minutes": minutes}) == (201, "")
         self.keys.append(key)
         return key
 
@@ -93,17 +92,17 @@ class Tenant:
 
     def outcome(self, key: str) -> object:
         def ended() -> object:
-            shown = self.site.get(f"/uploads/{key}")
-            return shown.get("verdict") or shown.get("error")
+            status, text = self.site.request("GET", f"{upload_path(key)}/result")
+            return status != 202 and json.loads(text)
 
         return until(ended)
 
     def used(self) -> Decimal:
-        return Decimal(self.site.get(f"/tenants/{self.name}")["used"])
+        return Decimal(json.loads(self.site.request("POST", f"/api/servers/tenants/{self.name}/show")[1])["used"])
 
     def publish_all(self) -> None:
         for key in self.keys:
-            self.site.request("PUT", f"/uploads/{key}/approval", True)
+            self.site.request("POST", f"{upload_path(key)}/signals/approval", True)
         for key in self.keys:
             assert self.outcome(key) == {"Published": PUBLISHED}
             assert (self.site.folder / "media" / key / "encoded").read_bytes() == ENCODED
@@ -129,20 +128,25 @@ def until_listed(site: Site, client: Client, name: str, *, is_draining: bool) ->
     until(is_listed)
 
 
-def test_bad_uploads_fail_with_their_reason_and_use_no_quota(site: Site) -> None:
+def test_bad_uploads_fail_with_their_reason_and_use_no_quota(site: Site, client: Client) -> None:
     tenant = Tenant(site, "bad")
-    assert "the last frame is incomplete" in str(tenant.outcome(tenant.upload("cut", frames=b"\7")))
-    assert "the audio track is empty" in str(tenant.outcome(tenant.upload("mute", audio=b"")))
+    failing = {
+        tenant.upload("cut", frames=b"\7"): "frame is incomplete",
+        tenant.upload("mute", audio=b""): "track is empty",
+    }
+    for key, reason in failing.items():
+        assert "no-result" in str(tenant.outcome(key))
+        assert reason in str(client.workflows("uploads")[key].describe())
     assert tenant.outcome(tenant.upload("long", minutes="1000.1")) == "OverQuota"
-    assert site.request("PUT", "/uploads/bad/..%2Fother", "1")[0] == 400
-    assert site.request("PUT", "/uploads/bad/negative", "-1")[0] == 400
+    assert tenant.outcome(tenant.upload("../other")) == "Invalid"
+    assert tenant.outcome(tenant.upload("negative", minutes="-1")) == "Invalid"
     assert tenant.used() == 0
 
 
 def test_both_workers_report_progress(site: Site, client: Client) -> None:
     tenant = Tenant(site, "progress")
     key = tenant.upload("minute", frames=bytes(1_500_000), audio=bytes(480_000))
-    site.request("PUT", f"/uploads/{key}/approval", False)
+    site.request("POST", f"{upload_path(key)}/signals/approval", False)
     updates = client.workflows("uploads")[key].progress(int)
     assert [(each.step, each.value) for each in updates if each.value] == [("encode", 1_500), ("transcribe", 60)]
     assert tenant.outcome(key) == "Rejected"

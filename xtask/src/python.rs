@@ -43,6 +43,16 @@ pub(crate) fn wheel(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Passed)
 }
 
+/// Runs schemathesis and a generated client against `examples/video`. An earlier step has installed the package.
+pub(crate) fn openapi(root: &Path) -> Result<Outcome> {
+    if !root.join("target/tools/openapi/bin/schemathesis").exists() {
+        return Ok(Outcome::Skipped("no schemathesis here (`.ci/install --full` installs it)"));
+    }
+    build(root)?;
+    cargo::run(&mut module(root, "pytest tests/openapi_checks.py"))?;
+    Ok(Outcome::Passed)
+}
+
 fn missing_tool(root: &Path) -> Option<&'static str> {
     if !cargo::succeeds(&mut module(root, "pytest --version")) {
         return Some("no Python environment here (`.ci/install` makes one)");

@@ -82,3 +82,18 @@ pub enum SkippedData {
     /// Its definition does not say.
     Unknown,
 }
+
+/// Its contents, with the feature `schema`. A `cfg` in generated code would ask for a feature of the user's crate.
+#[cfg(feature = "schema")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __with_schema {
+    ($($tokens:tt)*) => { $($tokens)* };
+}
+
+#[cfg(not(feature = "schema"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __with_schema {
+    ($($tokens:tt)*) => {};
+}

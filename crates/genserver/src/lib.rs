@@ -325,6 +325,9 @@ mod resources;
 mod rounds;
 mod routes;
 mod runloop;
+#[cfg(feature = "schema")]
+#[doc(hidden)]
+pub mod schema;
 mod scope;
 mod seat;
 mod server;

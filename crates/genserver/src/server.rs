@@ -58,6 +58,11 @@ pub trait GenServer: Sized + Send + 'static {
         let _ = routes;
     }
 
+    /// Set by `#[server]`.
+    #[cfg(feature = "schema")]
+    #[doc(hidden)]
+    fn __describe(_methods: &mut crate::schema::Descriptions) {}
+
     /// Handles a system message: a monitored server is down, a node connected or disconnected, or an attached stream ended.
     fn info(&mut self, info: Info, cx: &mut Cx<Self>) -> impl Future<Output = Outcome> + Send {
         let _ = (info, cx);

@@ -229,6 +229,31 @@ impl Message {
         self.identity.as_ref().map(|_| quote_spanned!(self.span()=> #(#cfgs)* routes.#route::<#name>();))
     }
 
+    /// A statement of `GenServer::__describe`.
+    pub(crate) fn description(&self, root: Root) -> Option<TokenStream> {
+        self.identity.as_ref()?;
+        let Self { cfgs, name, .. } = self;
+        let genserver = root.at(Span::call_site());
+        let schema = quote!(#genserver::schema);
+        let docs = named(&self.docs, &["doc"]);
+        let docs = docs.iter().filter_map(|doc| Some(&doc.meta.require_name_value().ok()?.value));
+        let arguments =
+            match self.fields.iter().map(|field| field.description(&schema)).collect::<Option<Vec<_>>>() {
+                Some(arguments) => quote!(::core::option::Option::Some(::std::vec![#(#arguments),*])),
+                None => quote!(::core::option::Option::None),
+            };
+        let reply = self.reply.clone().unwrap_or_else(|| quote!(()));
+        Some(quote! {
+            #(#cfgs)*
+            __methods.add::<#name>(#schema::Description {
+                docs: &[#(#docs),*],
+                arguments: #arguments,
+                value: #schema::Probe::<#reply>::NEW.sides().0.schema(),
+                error: #schema::Probe::<#reply>::NEW.sides().1.map(|__error| __error.schema()),
+            });
+        })
+    }
+
     /// The method of addresses. It returns what the address's own `call` or `cast` returns, with all its options.
     pub(crate) fn typed_method(&self, root: Root) -> TokenStream {
         let Self { cfgs, docs, method, name, .. } = self;
@@ -252,6 +277,20 @@ impl Message {
 }
 
 impl Field {
+    /// `None` if it has an attribute of serde other than `default`.
+    fn description(&self, schema: &TokenStream) -> Option<TokenStream> {
+        let is_default = |attribute: &Attribute| {
+            attribute.parse_args::<Meta>().is_ok_and(|option| option.path().is_ident("default"))
+        };
+        let of = &self.of;
+        let probe = quote!(#schema::Probe::<#of>::NEW);
+        let is_required = if self.serde.is_empty() { quote!(#probe.is_required()) } else { quote!(false) };
+        let name = self.name.unraw().to_string();
+        self.serde.iter().all(is_default).then(
+            || quote!(#schema::Argument { name: #name, schema: #probe.schema(), is_required: #is_required }),
+        )
+    }
+
     fn parse(input: &PatType, server: &Server) -> Result<Self> {
         let Pat::Ident(pattern) = &*input.pat else {
             return Err(Error::new_spanned(&input.pat, "give this argument a name: callers in JSON use it"));

@@ -123,6 +123,7 @@ impl Methods {
         let genserver = root.at(proc_macro2::Span::call_site());
         let items = messages.iter().map(|message| message.items(server));
         let typed_methods = messages.iter().map(|message| message.typed_method(*root));
+        let descriptions = messages.iter().filter_map(|message| message.description(*root));
         let visibility =
             messages.iter().map(|message| &message.visibility).max_by_key(|visibility| width(visibility));
         let methods = format_ident!("{name}Methods", span = at(name.span()));
@@ -136,6 +137,13 @@ impl Methods {
                     #(#routes)*
                 }
                 #(#hooks)*
+                #genserver::__with_schema! {
+                    #[allow(deprecated, unused_imports)]
+                    fn __describe(__methods: &mut #genserver::schema::Descriptions) {
+                        use #genserver::schema::Fallback as _;
+                        #(#descriptions)*
+                    }
+                }
             }
 
             #[doc = #doc]

@@ -1,115 +1,95 @@
-//! The HTTP routes. Any node serves any request, and each request is safe to repeat.
+//! What can be reached over HTTP, and by whom.
 
-use axum::extract::{Path, State};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use axum::extract::{Query, Request, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use axum::routing::{get, put};
-use axum::{Json, Router};
+use axum::middleware::map_request_with_state;
+use axum::routing::get;
+use axum::{Extension, Json, Router};
 use clusterluck::app::prelude::*;
-use rust_decimal::Decimal;
+use clusterluck::http::{Action, ListError, Target};
 use serde_json::{Value, json};
 
-use crate::tenant::{TENANTS, Tenant, TenantMethods};
-use crate::upload::{APPROVAL, UPLOADS, Video};
+use crate::project::{COMMENTS, PROJECTS};
+use crate::tenant::TENANTS;
+use crate::upload::{APPROVAL, BY_START, OVERVIEW, TRANSCRIBE, UPLOADS};
 
-pub(crate) fn routes(node: Node) -> Router {
-    Router::new()
-        .route("/tenants/{tenant}", get(show_tenant).put(set_quota))
-        .route("/uploads/{tenant}/{id}", get(show_upload).put(start))
-        .route("/uploads/{tenant}/{id}/approval", put(approve))
-        .with_state(node)
+/// They stand in for an identity provider.
+type Tokens = HashMap<String, User>;
+
+#[derive(Clone, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum User {
+    Anonymous,
+    Tenant(String),
+    Worker,
+    Admin,
 }
 
-async fn set_quota(
+#[derive(Deserialize)]
+struct Page {
+    after: Option<String>,
+}
+
+pub(crate) fn routes(node: &Node, tokens: Tokens) -> Result<Router, ListError> {
+    let api = node
+        .http()
+        .title("Video", "1")
+        .methods(TENANTS, ["show", "set_quota"])
+        .server(PROJECTS)
+        .follow(COMMENTS)
+        .workflow(UPLOADS)
+        .view(OVERVIEW)
+        .signal(UPLOADS, APPROVAL)
+        .tasks(TRANSCRIBE)
+        .authorize(|request, target| request.extensions.get().is_some_and(|user| may(user, target)));
+    let router = Router::new().nest("/api", api.router()?).route("/uploads", get(list_uploads));
+    Ok(router.layer(map_request_with_state(Arc::new(tokens), authenticate)).with_state(node.clone()))
+}
+
+fn may(user: &User, target: &Target<'_>) -> bool {
+    match user {
+        _ if target.action == Action::Describe => true,
+        User::Anonymous => false,
+        User::Tenant(tenant) if target.kind == TENANTS.name() => {
+            target.key == tenant && target.name == "show"
+        }
+        User::Tenant(tenant) => target.key.starts_with(&format!("{tenant}/")),
+        User::Worker => target.action == Action::Work,
+        User::Admin => true,
+    }
+}
+
+/// `EventSource` cannot set a header, so a browser has its token in a cookie.
+async fn authenticate(State(tokens): State<Arc<Tokens>>, mut request: Request) -> Request {
+    let header = |name| request.headers().get(name)?.to_str().ok();
+    let bearer = header("authorization").and_then(|value| value.strip_prefix("Bearer "));
+    let cookie =
+        header("cookie").and_then(|value| value.split("; ").find_map(|cookie| cookie.strip_prefix("token=")));
+    let user = bearer.or(cookie).and_then(|token| tokens.get(token)).cloned();
+    request.extensions_mut().insert(user.unwrap_or(User::Anonymous));
+    request
+}
+
+/// The tenant's uploads, the newest first.
+async fn list_uploads(
     State(node): State<Node>,
-    Path(tenant): Path<String>,
-    Json(minutes): Json<u32>,
-) -> Reply<()> {
-    check_name(&tenant)?;
-    Ok(node.get(TENANTS).key(tenant).set_quota(minutes).await?)
-}
-
-async fn show_tenant(State(node): State<Node>, Path(tenant): Path<String>) -> Reply<Json<Tenant>> {
-    check_name(&tenant)?;
-    Ok(Json(node.get(TENANTS).key(tenant).show().await?))
-}
-
-async fn start(
-    State(node): State<Node>,
-    Path((tenant, id)): Upload,
-    Json(minutes): Json<Decimal>,
-) -> Reply<()> {
-    if minutes <= Decimal::ZERO || minutes.scale() > 2 {
-        return Err(bad_request("minutes are positive, with at most two decimal places"));
+    Extension(user): Extension<User>,
+    Query(page): Query<Page>,
+) -> Result<Json<Value>, StatusCode> {
+    let User::Tenant(tenant) = user else { return Err(StatusCode::FORBIDDEN) };
+    let mut listing = node.get(BY_START).prefix(&tenant).rev();
+    if let Some(cursor) = page.after {
+        listing = listing.after(&cursor);
     }
-    let run = node.get(UPLOADS).key(run_key(&tenant, &id)?);
-    run.start(&Video { tenant, id, minutes }).await?;
-    Ok(())
-}
-
-async fn show_upload(State(node): State<Node>, Path((tenant, id)): Upload) -> Reply<Json<Value>> {
-    let run = node.get(UPLOADS).key(run_key(&tenant, &id)?);
-    let summary = run.describe().await?;
-    Ok(Json(match summary.outcome {
-        None => json!({"status": summary.status, "stage": summary.label}),
-        Some(Ok(_)) => json!({"status": summary.status, "verdict": run.result().await?}),
-        Some(Err(failure)) => json!({"status": summary.status, "error": failure.message()}),
-    }))
-}
-
-async fn approve(
-    State(node): State<Node>,
-    Path((tenant, id)): Upload,
-    Json(is_approved): Json<bool>,
-) -> Reply<()> {
-    let run = node.get(UPLOADS).key(run_key(&tenant, &id)?);
-    Ok(run.send(APPROVAL, &is_approved).await?)
-}
-
-fn run_key(tenant: &str, id: &str) -> Reply<String> {
-    check_name(tenant)?;
-    check_name(id)?;
-    Ok(format!("{tenant}/{id}"))
-}
-
-/// The workers make paths of these names.
-fn check_name(name: &str) -> Reply<()> {
-    let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-');
-    if !is_plain || !(1..=64).contains(&name.len()) {
-        return Err(bad_request("a name has 1 to 64 letters, digits or hyphens"));
-    }
-    Ok(())
-}
-
-type Upload = Path<(String, String)>;
-type Reply<T> = Result<T, Rejection>;
-
-struct Rejection(StatusCode, String);
-
-fn bad_request(reason: &str) -> Rejection {
-    Rejection(StatusCode::BAD_REQUEST, reason.to_owned())
-}
-
-impl IntoResponse for Rejection {
-    fn into_response(self) -> Response {
-        (self.0, self.1).into_response()
-    }
-}
-
-impl From<durable::Error> for Rejection {
-    fn from(error: durable::Error) -> Self {
-        Self(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
-    }
-}
-
-impl From<workflow::Error> for Rejection {
-    fn from(error: workflow::Error) -> Self {
-        let status = match error {
-            workflow::Error::Store(error) => return error.into(),
-            workflow::Error::NotFound => StatusCode::NOT_FOUND,
-            workflow::Error::InputDiffers | workflow::Error::Ended(_) => StatusCode::CONFLICT,
-            _ => StatusCode::BAD_REQUEST,
-        };
-        Self(status, error.to_string())
+    match listing.take(20).await {
+        Ok(uploads) => Ok(Json(json!({"uploads": uploads, "after": listing.cursor()}))),
+        Err(workflow::Error::Store(durable::Error::Invalid { .. })) => Err(StatusCode::BAD_REQUEST),
+        Err(error) => {
+            tracing::warn!(%error, "cannot list the uploads");
+            Err(StatusCode::SERVICE_UNAVAILABLE)
+        }
     }
 }

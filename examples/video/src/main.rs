@@ -2,6 +2,7 @@
 
 mod encoder;
 mod http;
+mod project;
 mod tenant;
 mod upload;
 
@@ -12,8 +13,9 @@ use clusterluck::client;
 use clusterluck::worker::Worker;
 use tokio::net::TcpListener;
 
+use crate::project::PROJECTS;
 use crate::tenant::TENANTS;
-use crate::upload::{APPROVAL, ENCODE, TRANSCRIBE, UPLOADS};
+use crate::upload::{APPROVAL, BY_START, ENCODE, TRANSCRIBE, UPLOADS};
 
 type Error = Box<dyn std::error::Error>;
 
@@ -28,20 +30,22 @@ async fn main() -> Result<(), Error> {
     }
 }
 
-async fn run_node(address: &str) -> Result<(), Error> {
-    let app = App::new()
+fn app() -> App {
+    App::new()
         .server(TENANTS)
+        .server(PROJECTS)
         .workflow(UPLOADS, upload::upload)
         .signal(UPLOADS, APPROVAL)
+        .view_index(BY_START)
         .task(ENCODE, Limits::new().per_tenant(8))
-        .task(TRANSCRIBE, Limits::new().per_tenant(8));
+        .task(TRANSCRIBE, Limits::new().per_tenant(8))
+}
 
-    let listener = TcpListener::bind(address).await?;
-    let node = app.open("data").await?;
-    tokio::select! {
-        served = axum::serve(listener, http::routes(node.clone())) => Ok(served?),
-        stopped = node.run_until_signal() => Ok(stopped?),
-    }
+async fn run_node(address: &str) -> Result<(), Error> {
+    let tokens = std::fs::read("tokens.json").map_err(|error| format!("cannot read tokens.json: {error}"))?;
+    let tokens = serde_json::from_slice(&tokens)?;
+    let node = app().open("data").await?;
+    Ok(node.serve(TcpListener::bind(address).await?, http::routes(&node, tokens)?).await?)
 }
 
 async fn run_worker() -> Result<(), Error> {

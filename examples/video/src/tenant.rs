@@ -2,10 +2,11 @@
 
 use clusterluck::app::prelude::*;
 use rust_decimal::Decimal;
+use schemars::JsonSchema;
 
 pub(crate) const TENANTS: Server<Tenant> = Server::named("tenants");
 
-#[derive(Default, Clone, Serialize, Deserialize, Wire)]
+#[derive(Default, Clone, Serialize, Deserialize, Wire, JsonSchema)]
 pub(crate) struct Tenant {
     quota: Decimal,
     used: Decimal,

@@ -64,6 +64,10 @@ const LAYERS: &[(&str, &[&str])] = &[
         "clusterluck-worker",
         &["clusterluck-netkernel", "clusterluck-genserver", "clusterluck-durable", "clusterluck-workflow"],
     ),
+    (
+        "clusterluck-http",
+        &["clusterluck-netkernel", "clusterluck-genserver", "clusterluck-durable", "clusterluck-workflow"],
+    ),
     ("clusterluck-groups", &["clusterluck-netkernel", "clusterluck-genserver"]),
     (
         "clusterluck-routing",

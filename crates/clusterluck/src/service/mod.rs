@@ -133,6 +133,14 @@ impl Cluster {
     /// If the future is dropped before a signal, the node keeps running, and the next call obeys a signal that came in between.
     /// If it is dropped later, the shutdown is incomplete.
     pub async fn run_until_signal(&self) -> Result<(), RunError> {
+        self.run_and_drain(|_| std::future::ready(true)).await
+    }
+
+    /// `drain` comes first, gets the grace period, and returns whether it has finished its work. The node has the rest of the time.
+    pub(crate) async fn run_and_drain<F: Future<Output = bool>>(
+        &self,
+        drain: impl FnOnce(Duration) -> F,
+    ) -> Result<(), RunError> {
         let (grace, leave_on_exit, metrics_listen) = self.run_settings();
         let mut signals = Signals::listen().map_err(RunError::Signals)?;
         // The handlers outlive this future, so the node keeps a listener that never reads. It has the signals between two calls.
@@ -148,13 +156,16 @@ impl Cluster {
         let grace = grace.unwrap_or(GRACE);
         tracing::info!(?grace, "stopping; a second signal stops the node at once");
         let stop = async {
+            let began = Instant::now();
+            let is_drained = drain(grace).await;
+            let rest = grace.saturating_sub(began.elapsed());
             let stopped = if leave_on_exit {
-                let (left, stopped) = self.leave_and_shutdown(grace).await;
+                let (left, stopped) = self.leave_and_shutdown(rest).await;
                 left.map(|_| stopped).map_err(RunError::NotLeft)?
             } else {
-                self.shutdown(grace).await
+                self.shutdown(rest).await
             };
-            if stopped == Stopped::Drained { Ok(()) } else { Err(RunError::TimedOut { grace }) }
+            if stopped == Stopped::Drained && is_drained { Ok(()) } else { Err(RunError::TimedOut { grace }) }
         };
         host::select! {
             stopped = stop => stopped,
@@ -200,6 +211,6 @@ impl Cluster {
 }
 
 /// As `clusterluck start --grace`, and as long as Docker waits before it kills a container.
-const GRACE: Duration = Duration::from_secs(10);
+pub(crate) const GRACE: Duration = Duration::from_secs(10);
 /// A node that has left has only its calls to finish, and their default timeout is this long.
 const SHUTDOWN_RESERVE_MAX: Duration = Duration::from_secs(5);

@@ -18,7 +18,7 @@ use crate::remote::value::Purpose;
 #[derive(Clone, Copy)]
 pub(crate) struct Codec {
     /// Reads a message, and gives it encoded; or says why it cannot be read.
-    pub(super) read: fn(&str) -> Result<Bytes, String>,
+    pub(crate) read: fn(&str) -> Result<Bytes, String>,
     /// Describes the type's JSON shape.
     pub(super) shape: fn() -> Option<String>,
 }

@@ -1,0 +1,115 @@
+//! One method on one path: what serves it, and what describes it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use axum::http::Method;
+use axum::response::Response;
+use netkernel::BoxFuture;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+use crate::api::Action;
+use crate::openapi::Operation;
+use crate::problem::{Cause, Problem};
+use crate::request::Request;
+
+pub(crate) type Endpoints = BTreeMap<Path, Vec<Endpoint>>;
+pub(crate) type Answer = Result<Response, Problem>;
+type Describe = dyn Fn(&mut Operation<'_>) + Send + Sync;
+
+pub(crate) struct Endpoint {
+    pub(crate) method: Method,
+    pub(crate) path: Path,
+    pub(crate) action: Action,
+    pub(crate) describe: Box<Describe>,
+    pub(crate) serve: Box<dyn Fn(Request) -> BoxFuture<'static, Answer> + Send + Sync>,
+}
+
+/// The decoded segments of a path, without its key: the section, the kind, and the rest.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Path(Vec<String>);
+
+impl Endpoint {
+    pub(crate) fn new<F: Future<Output = Answer> + Send + 'static>(
+        action: Action,
+        path: &[&str],
+        describe: impl Fn(&mut Operation<'_>) + Send + Sync + 'static,
+        serve: impl Fn(Request) -> F + Send + Sync + 'static,
+    ) -> Self {
+        let method = match action {
+            Action::Follow | Action::Read | Action::Describe => Method::GET,
+            Action::Start => Method::PUT,
+            Action::Call | Action::Signal | Action::Cancel | Action::Work => Method::POST,
+        };
+        Self {
+            method,
+            path: Path::of(path),
+            action,
+            describe: Box::new(describe),
+            serve: Box::new(move |request| Box::pin(serve(request))),
+        }
+    }
+
+    /// As [`Target::name`](crate::Target::name).
+    pub(crate) fn name(&self) -> &str {
+        let has_name = matches!(self.action, Action::Call | Action::Follow | Action::Signal);
+        self.path.0.last().filter(|_| has_name).map_or("", String::as_str)
+    }
+}
+
+impl Path {
+    pub(crate) fn of(segments: &[&str]) -> Self {
+        Self(segments.iter().map(ToString::to_string).collect())
+    }
+
+    /// Returns the key too, which is empty in a section without keys.
+    pub(crate) fn parse(path: &str) -> Result<(Self, String), Problem> {
+        let mut path = Self(path.split('/').skip(1).map(decode).collect::<Result<_, _>>()?);
+        if !path.has_key() {
+            return Ok((path, String::new()));
+        }
+        if path.0.len() <= KEY_AT {
+            return Err(Problem::no_route());
+        }
+        let key = path.0.remove(KEY_AT);
+        if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+            return Err(Problem::new(Cause::InvalidRequest, format!("a key has 1 to {KEY_BYTES_MAX} bytes")));
+        }
+        Ok((path, key))
+    }
+
+    pub(crate) fn has_key(&self) -> bool {
+        self.0.first().is_some_and(|section| section == "servers" || section == "workflows")
+    }
+
+    pub(crate) fn kind(&self) -> &str {
+        self.0.get(1).map_or("", String::as_str)
+    }
+}
+
+/// A proxy could read a stray `%` in another way, so it is an error.
+fn decode(segment: &str) -> Result<String, Problem> {
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    match percent_decode_str(segment).decode_utf8() {
+        Ok(text) if segment.split('%').skip(1).all(is_escape) => Ok(text.into_owned()),
+        _ => Err(Problem::new(Cause::InvalidRequest, "the path is not percent-encoded UTF-8")),
+    }
+}
+
+/// As a template of OpenAPI.
+impl fmt::Display for Path {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (place, segment) in self.0.iter().enumerate() {
+            write!(formatter, "/{}", utf8_percent_encode(segment, RESERVED))?;
+            if self.has_key() && place + 1 == KEY_AT {
+                formatter.write_str("/{key}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+const KEY_AT: usize = 2;
+/// That of the store, also for idempotency keys.
+pub(crate) const KEY_BYTES_MAX: usize = 255;
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');

@@ -1,0 +1,172 @@
+//! The OpenAPI 3.1 document of the listed endpoints.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::extract::OriginalUri;
+use genserver::schema::SchemaOf;
+use schemars::SchemaGenerator;
+use schemars::generate::SchemaSettings;
+use serde_json::{Value, json};
+
+use crate::api::{Action, Api};
+use crate::endpoint::{Endpoint, KEY_BYTES_MAX};
+use crate::problem::{self, Problem};
+use crate::schemas::schema;
+
+/// The description of one endpoint.
+pub(crate) struct Operation<'a> {
+    schemas: &'a mut Schemas,
+    name: String,
+    parameters: Vec<Value>,
+    json: Value,
+}
+
+/// A type may read more than it writes, such as a missing field, so it has a schema for each direction.
+struct Schemas {
+    inputs: SchemaGenerator,
+    outputs: SchemaGenerator,
+}
+
+pub(crate) fn endpoint(api: &Api) -> Endpoint {
+    let document = Arc::new(document(api));
+    Endpoint::new(
+        Action::Describe,
+        &["openapi.json"],
+        |_| (),
+        move |request| {
+            let uri = request.head.extensions.get().map_or(&request.head.uri, |OriginalUri(uri)| uri);
+            let base = uri.path().rsplit_once('/').map(|(base, _)| base).filter(|base| !base.is_empty());
+            let mut document = Value::clone(&document);
+            document["servers"] = json!([{"url": base.unwrap_or("/")}]);
+            std::future::ready(Ok(problem::json(document.to_string())))
+        },
+    )
+}
+
+fn document(api: &Api) -> Value {
+    let at = |path: &'static str| {
+        SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = path.into())
+    };
+    let mut schemas = Schemas {
+        inputs: at("/inputs").for_deserialize().into_generator(),
+        outputs: at("/components/schemas").for_serialize().into_generator(),
+    };
+    let mut paths = json!({});
+    let mut ids = BTreeSet::new();
+    for endpoint in api.endpoints.values().flatten() {
+        paths[endpoint.path.to_string()][endpoint.method.as_str().to_lowercase()] =
+            describe(endpoint, &mut schemas, &mut ids);
+    }
+    let mut definitions = schemas.outputs.take_definitions(true);
+    definitions.extend(
+        schemas
+            .inputs
+            .take_definitions(true)
+            .into_iter()
+            .map(|(name, schema)| (format!("{INPUT_PREFIX}{name}"), schema)),
+    );
+    let (title, version) = &api.title;
+    let mut document = json!({
+        "openapi": "3.1.0",
+        "info": {"title": title, "version": version},
+        "paths": paths,
+        "components": {"schemas": definitions},
+    });
+    resolve_inputs(&mut document);
+    document
+}
+
+fn describe(endpoint: &Endpoint, schemas: &mut Schemas, ids: &mut BTreeSet<String>) -> Value {
+    let kind = endpoint.path.kind();
+    let mut operation =
+        Operation { schemas, name: String::new(), parameters: Vec::new(), json: json!({"tags": [kind]}) };
+    if endpoint.path.has_key() {
+        operation.parameter("path", "key", &key_schema());
+    }
+    (endpoint.describe)(&mut operation);
+    let problem = operation.output(schema::<Problem>());
+    operation.response("default", "The request has failed.", problem::MEDIA_TYPE, &problem);
+    let mut id = format!("{kind}_{}", operation.name).replace(|letter: char| !letter.is_alphanumeric(), "_");
+    while !ids.insert(id.clone()) {
+        id.push('2');
+    }
+    operation.json["operationId"] = id.into();
+    operation.json["parameters"] = operation.parameters.into();
+    operation.json
+}
+
+fn resolve_inputs(json: &mut Value) {
+    if let Some(name) = json.get("$ref").and_then(|target| target.as_str()?.strip_prefix("#/inputs/")) {
+        json["$ref"] = format!("#/components/schemas/{INPUT_PREFIX}{name}").into();
+    }
+    match json {
+        Value::Array(items) => items.iter_mut().for_each(resolve_inputs),
+        Value::Object(fields) => fields.values_mut().for_each(resolve_inputs),
+        _ => {}
+    }
+}
+
+fn key_schema() -> Value {
+    json!({"type": "string", "minLength": 1, "maxLength": KEY_BYTES_MAX})
+}
+
+impl Operation<'_> {
+    /// Generated clients name their functions by the kind and this name.
+    pub(crate) fn named(&mut self, name: &str, description: &str) {
+        self.name = name.to_owned();
+        self.json["description"] = description.into();
+    }
+
+    pub(crate) fn input(&mut self, schema: SchemaOf) -> Value {
+        as_object(schema(&mut self.schemas.inputs))
+    }
+
+    pub(crate) fn output(&mut self, schema: SchemaOf) -> Value {
+        as_object(schema(&mut self.schemas.outputs))
+    }
+
+    pub(crate) fn parameter(&mut self, place: &str, name: &str, schema: &Value) {
+        self.parameters
+            .push(json!({"in": place, "name": name, "required": place == "path", "schema": schema}));
+    }
+
+    pub(crate) fn takes_idempotency_key(&mut self) {
+        self.parameter("header", "Idempotency-Key", &key_schema());
+    }
+
+    pub(crate) fn body(&mut self, schema: &Value) {
+        self.json["requestBody"] =
+            json!({"required": true, "content": {"application/json": {"schema": schema}}});
+    }
+
+    pub(crate) fn returns(&mut self, description: &str, schema: &Value) {
+        self.response("200", description, "application/json", schema);
+    }
+
+    pub(crate) fn returns_nothing(&mut self, status: &str, description: &str) {
+        self.json["responses"][status] = json!({"description": description});
+    }
+
+    /// OpenAPI 3.1 has no place for the schema of an event, so that is an extension.
+    pub(crate) fn streams(&mut self, data: &Value) {
+        self.parameter("query", "from", &json!({"type": "integer", "minimum": 0}));
+        self.parameter("header", "Last-Event-ID", &json!({"type": "string"}));
+        self.json["responses"]["200"] =
+            json!({"description": "Server-sent events.", "content": {"text/event-stream": {"x-data": data}}});
+    }
+
+    pub(crate) fn response(&mut self, status: &str, description: &str, media_type: &str, schema: &Value) {
+        self.json["responses"][status] =
+            json!({"description": description, "content": {media_type: {"schema": schema}}});
+    }
+}
+
+/// Some generators of clients reject the schema `true`.
+fn as_object(mut schema: schemars::Schema) -> Value {
+    schema.ensure_object();
+    schema.into()
+}
+
+/// No name of a Rust type has a dot.
+const INPUT_PREFIX: &str = "Input.";

@@ -1,0 +1,194 @@
+//! Errors as problem documents of RFC 9457. They never have a text of the store, which may name a node, a path or a panic.
+
+use std::fmt;
+
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use netkernel::input::quote::shortened;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+/// Why a request has failed.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Problem {
+    pub(crate) status: u16,
+    pub(crate) title: &'static str,
+    pub(crate) code: Cause,
+    /// For people.
+    pub(crate) detail: String,
+    pub(crate) executed: Executed,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub(crate) error: Option<Box<RawValue>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(inline)]
+#[cfg_attr(not(feature = "workflow"), expect(dead_code, reason = "some are about runs"))]
+pub(crate) enum Cause {
+    InvalidRequest,
+    MalformedJson,
+    InvalidValue,
+    Forbidden,
+    NoRoute,
+    NoRun,
+    WrongMethod,
+    TooSlow,
+    IdempotencyKeyReused,
+    InputDiffers,
+    RunEnded,
+    NoResult,
+    TooLarge,
+    WrongContentType,
+    HandlerError,
+    Internal,
+    Overloaded,
+    Unavailable,
+    OutcomeUnknown,
+}
+
+/// Whether the request was executed. After `maybe`, repeat it only with its idempotency key.
+#[derive(Debug, Clone, Copy, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub(crate) enum Executed {
+    No,
+    Maybe,
+    Yes,
+}
+
+impl Cause {
+    fn status(self) -> StatusCode {
+        match self {
+            Self::InvalidRequest | Self::MalformedJson | Self::InvalidValue => StatusCode::BAD_REQUEST,
+            Self::Forbidden => StatusCode::FORBIDDEN,
+            Self::NoRoute | Self::NoRun => StatusCode::NOT_FOUND,
+            Self::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
+            Self::TooSlow => StatusCode::REQUEST_TIMEOUT,
+            Self::IdempotencyKeyReused | Self::InputDiffers | Self::RunEnded | Self::NoResult => {
+                StatusCode::CONFLICT
+            }
+            Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::WrongContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Self::HandlerError => StatusCode::UNPROCESSABLE_ENTITY,
+            Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Overloaded | Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Self::OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
+        }
+    }
+}
+
+impl Problem {
+    /// Of a request that was not executed.
+    pub(crate) fn new(code: Cause, detail: impl Into<String>) -> Self {
+        let title = code.status().canonical_reason().unwrap_or_default();
+        Self {
+            status: code.status().as_u16(),
+            title,
+            code,
+            detail: detail.into(),
+            executed: Executed::No,
+            error: None,
+        }
+    }
+
+    pub(crate) fn no_route() -> Self {
+        Self::new(Cause::NoRoute, "this path is not listed; write a slash within a key as `%2F`")
+    }
+
+    /// The reason is about the client's own JSON.
+    pub(crate) fn invalid_value(reason: impl fmt::Display) -> Self {
+        Self::new(Cause::InvalidValue, shortened(&reason.to_string()))
+    }
+
+    pub(crate) fn of_handler(error: Box<RawValue>) -> Self {
+        Self {
+            error: Some(error),
+            executed: Executed::Yes,
+            ..Self::new(Cause::HandlerError, "the handler has returned an error")
+        }
+    }
+
+    pub(crate) fn internal(executed: Executed) -> Self {
+        Self {
+            executed,
+            ..Self::new(Cause::Internal, "the request has failed, and the server's log says why")
+        }
+    }
+
+    /// The leader has rejected what this build has accepted.
+    pub(crate) fn rejected_by_leader(error: &dyn fmt::Display) -> Self {
+        Self::new(
+            Cause::Unavailable,
+            "the cluster does not accept this request now, and the server's log says why",
+        )
+        .logging(error)
+    }
+
+    pub(crate) fn logging(self, error: &dyn fmt::Display) -> Self {
+        tracing::warn!(status = self.status, error = error.to_string(), "an HTTP request has failed");
+        self
+    }
+
+    pub(crate) fn is_fault_of_client(&self) -> bool {
+        self.code.status().is_client_error()
+    }
+
+    pub(crate) fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("it has only texts, a number and JSON")
+    }
+}
+
+impl From<netkernel::Executed> for Executed {
+    fn from(executed: netkernel::Executed) -> Self {
+        match executed {
+            netkernel::Executed::No => Self::No,
+            netkernel::Executed::Maybe => Self::Maybe,
+            netkernel::Executed::Yes => Self::Yes,
+        }
+    }
+}
+
+impl From<durable::Error> for Problem {
+    fn from(error: durable::Error) -> Self {
+        use durable::Error;
+
+        // An outage would flood the log at a higher level.
+        tracing::debug!(error = error.to_string(), "the store has failed an HTTP request");
+        let executed = error.executed().into();
+        let problem = match error {
+            Error::Unavailable { .. } => Self::new(Cause::Unavailable, "the store is unavailable"),
+            Error::Unknown { .. } => Self::new(Cause::OutcomeUnknown, "the store has not answered in time"),
+            Error::Overloaded => Self::new(Cause::Overloaded, "too many requests wait for this key"),
+            Error::TooLarge { .. } => Self::new(Cause::TooLarge, error.to_string()),
+            Error::IdempotencyKeyReused => Self::new(Cause::IdempotencyKeyReused, error.to_string()),
+            Error::Invalid { .. } | Error::UnknownKind { .. } => Self::rejected_by_leader(&error),
+            _ => Self::internal(executed).logging(&error),
+        };
+        Self { executed, ..problem }
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let mut response = (self.code.status(), [(CONTENT_TYPE, MEDIA_TYPE)], self.to_json()).into_response();
+        if self.code.status() == StatusCode::SERVICE_UNAVAILABLE {
+            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        response
+    }
+}
+
+/// A successful answer.
+pub(crate) fn json(text: String) -> Response {
+    ([(CONTENT_TYPE, HeaderValue::from_static("application/json"))], text).into_response()
+}
+
+pub(crate) fn to_json(value: &impl Serialize) -> Result<String, Problem> {
+    serde_json::to_string(value).map_err(|error| Problem::internal(Executed::Yes).logging(&error))
+}
+
+pub(crate) const MEDIA_TYPE: &str = "application/problem+json";

@@ -1,0 +1,306 @@
+//! The endpoints of workflows.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use axum::response::sse::Event;
+use durable::{Caller, Value};
+use genserver::cbor::exact_json::{self, Narrowing};
+use genserver::cbor::unknown_field;
+use genserver::schema::SchemaOf;
+use netkernel::host;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use workflow::names::{Flow, Signal, View};
+use workflow::{Command, Error, Payload, Progress, Run, Status, Updates, Workflows};
+
+use crate::api::{Action, Api};
+use crate::endpoint::{Answer, Endpoint, Path};
+use crate::events::{self, Source, Start};
+use crate::openapi::Operation;
+use crate::problem::{self, Cause, Executed, Problem, to_json};
+use crate::request::Request;
+use crate::schemas::Described;
+
+/// An input is passed on as it came, so a random default cannot make a repeated start differ.
+type AnyRun<O = Value> = Run<Value, O>;
+
+#[derive(Serialize)]
+struct Shown<V> {
+    status: Status,
+    started_ms: u64,
+    ended_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    view: Option<V>,
+}
+
+#[derive(Deserialize)]
+struct Wait {
+    wait: Option<u64>,
+}
+
+/// `None` after the event of the run's end.
+struct RunEvents(Option<Updates<Value>>);
+
+impl Api {
+    /// Lists a workflow below `/workflows/{kind}/{key}`: `PUT` starts a run, and `GET` has its status. `GET …/result` waits for its
+    /// end, `GET …/progress` sends events, and `POST …/cancel` cancels it.
+    ///
+    /// The text of a failure is never sent, because `?` puts any error there. Give callers their reasons in the result or the view.
+    pub fn workflow<I, O>(mut self, flow: impl Described<Flow<I, O>>) -> Self
+    where
+        I: Serialize + DeserializeOwned + 'static,
+        O: Serialize + DeserializeOwned + 'static,
+    {
+        let (flow, input, output) = flow.with_schemas();
+        let kind = flow.name();
+        if !self.endpoints.contains_key(&Path::of(&["workflows", kind])) {
+            self.add_status::<()>(kind, None);
+        }
+        self.add_to_run(
+            Action::Start,
+            &[kind],
+            move |operation| describe_start(input, operation),
+            start::<I>,
+        );
+        self.add_to_run(
+            Action::Read,
+            &[kind, "result"],
+            move |operation| describe_result(output, operation),
+            result::<O>,
+        );
+        self.add_to_run(Action::Read, &[kind, "progress"], describe_progress, progress);
+        self.add_to_run(Action::Cancel, &[kind, "cancel"], describe_cancel, cancel);
+        self
+    }
+
+    /// Lists `GET /workflows/{kind}/{key}`, with the run's view beside its status.
+    pub fn view<V: Serialize + DeserializeOwned + 'static>(mut self, view: impl Described<View<V>>) -> Self {
+        let (view, schema, _) = view.with_schemas();
+        self.add_status::<V>(view.flow(), Some(schema));
+        self
+    }
+
+    /// Lists `POST /workflows/{kind}/{key}/signals/{name}`.
+    pub fn signal<I, O, T: Serialize + DeserializeOwned + 'static>(
+        mut self,
+        flow: Flow<I, O>,
+        signal: impl Described<Signal<T>>,
+    ) -> Self {
+        let (signal, schema, _) = signal.with_schemas();
+        let name = signal.name();
+        let describe = move |operation: &mut Operation<'_>| {
+            operation.named(&format!("signal_{name}"), "Sends a signal to the run.");
+            operation.takes_idempotency_key();
+            let value = operation.input(schema);
+            operation.body(&value);
+            operation.returns_nothing("202", "The signal is stored.");
+        };
+        let serve = move |run: AnyRun, request: Request| async move {
+            configured(run.send(Signal::named(name), &checked::<T>(&request.body)?), &request)?.await?;
+            Ok(StatusCode::ACCEPTED.into_response())
+        };
+        self.add_to_run(Action::Signal, &[flow.name(), "signals", name], describe, serve);
+        self
+    }
+
+    fn add_status<V: Serialize + DeserializeOwned + 'static>(&mut self, kind: &str, view: Option<SchemaOf>) {
+        let store = self.store.clone();
+        let serve = move |run, _| status::<V>(store.clone(), run, view.is_some());
+        self.add_to_run(Action::Read, &[kind], move |operation| describe_status(view, operation), serve);
+    }
+
+    /// `path` begins with the kind.
+    fn add_to_run<O: 'static, F: Future<Output = Answer> + Send + 'static>(
+        &mut self,
+        action: Action,
+        path: &[&str],
+        describe: impl Fn(&mut Operation<'_>) + Send + Sync + 'static,
+        serve: impl Fn(AnyRun<O>, Request) -> F + Send + Sync + 'static,
+    ) {
+        let runs = Workflows::new(&self.store, path[0]);
+        self.add(Endpoint::new(action, &[&["workflows"], path].concat(), describe, move |request| {
+            serve(runs.key(&request.key), request)
+        }));
+    }
+}
+
+/// Fails unless the JSON is a `T` with all its fields and digits.
+pub(crate) fn checked<T: Serialize + DeserializeOwned>(text: &str) -> Result<Value, Problem> {
+    serde_json::from_str::<T>(text).map_err(Problem::invalid_value)?;
+    let rewrite = |text: &str| serde_json::to_string(&serde_json::from_str::<T>(text).ok()?).ok();
+    exact_json::check(text, Narrowing::Rejected, &rewrite).map_err(Problem::invalid_value)?;
+    if let Some(field) = unknown_field(text, &rewrite) {
+        return Err(Problem::invalid_value(format_args!("unknown field `{field}`")));
+    }
+    Value::parse_exact(text).map_err(Problem::invalid_value)
+}
+
+fn configured<T>(command: Command<T>, request: &Request) -> Result<Command<T>, Problem> {
+    let command = command.timeout(request.timeout);
+    Ok(match request.idempotency_key()? {
+        Some(key) => command.idempotency_key(key),
+        None => command,
+    })
+}
+
+async fn start<I: Serialize + DeserializeOwned>(run: AnyRun, request: Request) -> Answer {
+    let is_new = configured(run.start(&checked::<I>(&request.body)?), &request)?.await?;
+    Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT }.into_response())
+}
+
+fn describe_start(input: SchemaOf, operation: &mut Operation<'_>) {
+    operation.named("start", "Starts the run. A key starts once, so this is safe to repeat.");
+    let input = operation.input(input);
+    operation.body(&input);
+    operation.returns_nothing("201", "The run is started.");
+    operation.returns_nothing("204", "It was already started with this input.");
+}
+
+async fn status<V: Serialize + DeserializeOwned>(store: Caller, run: AnyRun, shows_view: bool) -> Answer {
+    let summary = run.describe().await?;
+    let view = store
+        .system()
+        .scope(|| summary.view.as_ref().filter(|_| shows_view).map(Payload::decode::<V>).transpose())?;
+    Ok(problem::json(to_json(&Shown {
+        status: summary.status,
+        started_ms: summary.started_ms,
+        ended_ms: summary.ended_ms,
+        view,
+    })?))
+}
+
+fn describe_status(view: Option<SchemaOf>, operation: &mut Operation<'_>) {
+    operation.named("show", "The status of the run. Times are in milliseconds since 1970.");
+    let mut properties = json!({
+        "status": {"type": "string", "enum": Status::ALL},
+        "started_ms": {"type": "integer"},
+        "ended_ms": {"type": ["integer", "null"]},
+    });
+    if let Some(view) = view {
+        properties["view"] = operation.output(view);
+    }
+    operation.returns("The run.", &json!({"type": "object", "properties": properties, "required": ["status", "started_ms", "ended_ms"]}));
+}
+
+async fn result<O: Serialize + DeserializeOwned>(run: AnyRun<O>, request: Request) -> Answer {
+    let seconds = request.query::<Wait>()?.wait.unwrap_or(WAIT_SECONDS);
+    if seconds > WAIT_SECONDS_MAX {
+        return Err(Problem::new(
+            Cause::InvalidRequest,
+            format!("`wait` is at most {WAIT_SECONDS_MAX} seconds"),
+        ));
+    }
+    let result = async { Ok(problem::json(to_json(&run.result().await?)?)) };
+    // Without this read, a short wait could not tell a slow store from a run that has not ended.
+    if run.describe().await?.status.has_ended() {
+        return result.await;
+    }
+    let _counted = request.stay_open()?;
+    host::select! {
+        biased;
+        () = request.end_after(Duration::from_secs(seconds)) => Ok(StatusCode::ACCEPTED.into_response()),
+        answer = result, if seconds > 0 => answer,
+    }
+}
+
+fn describe_result(output: SchemaOf, operation: &mut Operation<'_>) {
+    operation.named("result", "Waits up to `wait` seconds for the end of the run.");
+    operation.parameter(
+        "query",
+        "wait",
+        &json!({"type": "integer", "minimum": 0, "maximum": WAIT_SECONDS_MAX, "default": WAIT_SECONDS}),
+    );
+    let output = operation.output(output);
+    operation.returns("Its result.", &output);
+    operation.returns_nothing("202", "It has not ended yet. Ask again.");
+}
+
+async fn cancel(run: AnyRun, request: Request) -> Answer {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct NoOptions {}
+
+    serde_json::from_str::<Option<NoOptions>>(&request.body).map_err(Problem::invalid_value)?;
+    if run.describe().await?.status == Status::Scheduled {
+        return Err(Problem::new(Cause::Forbidden, "only an operator may cancel a schedule"));
+    }
+    configured(run.cancel(), &request)?.await?;
+    Ok(StatusCode::ACCEPTED.into_response())
+}
+
+fn describe_cancel(operation: &mut Operation<'_>) {
+    operation.named("cancel", "Asks the run to compensate and end.");
+    operation.takes_idempotency_key();
+    operation.body(&json!({"type": "object", "additionalProperties": false}));
+    operation.returns_nothing("202", "The cancellation is stored.");
+}
+
+async fn progress(run: AnyRun, request: Request) -> Answer {
+    let start = Start::of(&request)?;
+    let updates = match start.cursor.as_deref() {
+        // This status makes `EventSource` stop.
+        Some(END) => return Ok(StatusCode::NO_CONTENT.into_response()),
+        Some(cursor) => run.progress(0).after(cursor),
+        None => run.progress(start.from),
+    };
+    events::checked(updates.cursor())?;
+    let exists = run.describe().await.map_err(Problem::from);
+    events::respond(&request, exists.map(|_| RunEvents(Some(updates))))
+}
+
+fn describe_progress(operation: &mut Operation<'_>) {
+    operation.named(
+        "progress",
+        "What its steps emit, with the events `step-restarted`, `step-ended`, `gap` and at last `end`.",
+    );
+    operation.streams(&json!({"type": "object", "properties": {"step": {"type": "string"}, "value": {}}}));
+    operation.returns_nothing("204", "The client has had the last event.");
+}
+
+impl Source for RunEvents {
+    async fn next(&mut self) -> Result<Option<Event>, Problem> {
+        let Some(updates) = &mut self.0 else { return Ok(None) };
+        let about = |name, step: String| Event::default().event(name).data(json!({"step": step}).to_string());
+        let event = match updates.next().await {
+            Ok(Some((_, Progress::Value(step, value)))) => {
+                Event::default().data(format!(r#"{{"step":{},"value":{value}}}"#, json!(step)))
+            }
+            Ok(Some((_, Progress::Restarted(step)))) => about("step-restarted", step),
+            Ok(Some((_, Progress::Ended(step)))) => about("step-ended", step),
+            Ok(None) => {
+                self.0 = None;
+                return Ok(Some(Event::default().event(END).data("{}").id(END)));
+            }
+            Err(Error::Store(durable::Error::Gap { first })) => events::gap(first),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Some(event.id(events::checked(updates.cursor())?)))
+    }
+}
+
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        let cause = match error {
+            Error::Store(error) => return error.into(),
+            Error::NotFound => Cause::NoRun,
+            Error::InputDiffers => Cause::InputDiffers,
+            Error::Ended(_) => Cause::RunEnded,
+            Error::TooLarge { .. } => Cause::TooLarge,
+            Error::Backlog => Cause::Overloaded,
+            Error::Failed(failure) => {
+                return Self::new(Cause::NoResult, format!("the run has ended as {}", failure.status()));
+            }
+            Error::Invalid { .. } => return Self::rejected_by_leader(&error),
+            _ => return Self::internal(Executed::No).logging(&error),
+        };
+        Self::new(cause, error.to_string())
+    }
+}
+
+const END: &str = "end";
+/// Proxies commonly give up after 30 or 60 s.
+const WAIT_SECONDS: u64 = 25;
+const WAIT_SECONDS_MAX: u64 = 300;

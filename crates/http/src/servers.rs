@@ -1,0 +1,186 @@
+//! The endpoints of durable servers: their methods and their logs.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use axum::response::sse::Event;
+use durable::names::{Field, Server};
+use durable::{Durable, DurableCall, Follower, Log};
+use genserver::schema::{Method, any, methods};
+use genserver::{GenServer, JsonCast, JsonFailure, JsonRequest, Wire};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use crate::api::{Action, Api};
+use crate::endpoint::{Answer, Endpoint};
+use crate::events::{self, Source, Start};
+use crate::openapi::Operation;
+use crate::problem::{self, Executed, Problem, to_json};
+use crate::request::Request;
+use crate::schemas::{Described, schema};
+
+impl Api {
+    /// Lists all calls of a server as `POST /servers/{kind}/{key}/{method}`. Casts are omitted, because most are reminders.
+    ///
+    /// An argument or a reply is described by its `JsonSchema`, or as any JSON if it has none.
+    pub fn server<S: GenServer + Wire>(mut self, server: Server<S>) -> Self {
+        for method in self.methods_of::<S>().into_iter().filter(|method| method.is_call) {
+            self.add_method(server, method);
+        }
+        self
+    }
+
+    /// Like [`server`](Self::server), for only these calls or casts: `.methods(TENANTS, ["show"])`.
+    pub fn methods<'a, S: GenServer + Wire>(
+        mut self,
+        server: Server<S>,
+        names: impl IntoIterator<Item = &'a str>,
+    ) -> Self {
+        let methods = self.methods_of::<S>();
+        for name in names {
+            match methods.iter().find(|method| method.tag == name) {
+                Some(method) => self.add_method(server, method.clone()),
+                None => self.reject(format!("the server `{}` has no method `{name}`", server.name())),
+            }
+        }
+        self
+    }
+
+    /// Lists a log as `GET /servers/{kind}/{key}/{field}`, which sends its entries as server-sent events.
+    pub fn follow<T: Serialize + DeserializeOwned + 'static>(
+        mut self,
+        log: impl Described<Field<Log<T>>>,
+    ) -> Self {
+        let (log, entry, _) = log.with_schemas();
+        let describe = move |operation: &mut Operation<'_>| {
+            operation.named(
+                &format!("follow_{}", log.name()),
+                "Each entry once, in order. The event `gap` reports lost ones.",
+            );
+            let entry = operation.output(entry);
+            operation.streams(&entry);
+        };
+        let reader = self.store.get(log);
+        let serve = move |request: Request| {
+            let follower = Start::of(&request).and_then(|start| {
+                let mut follower = reader.follow(&request.key, start.from);
+                if let Some(cursor) = start.cursor {
+                    follower = follower.after(&cursor);
+                }
+                events::checked(follower.cursor()).map(|_| follower)
+            });
+            std::future::ready(events::respond(&request, follower))
+        };
+        self.add(Endpoint::new(Action::Follow, &["servers", log.kind(), log.name()], describe, serve));
+        self
+    }
+
+    fn methods_of<S: GenServer>(&mut self) -> Vec<Method> {
+        methods::<S>().unwrap_or_else(|error| {
+            self.reject(error.to_string());
+            Vec::new()
+        })
+    }
+
+    fn add_method<S: GenServer + Wire>(&mut self, server: Server<S>, method: Method) {
+        let servers = self.store.get(server);
+        let shared = Arc::new(method.clone());
+        self.add(Endpoint::new(
+            Action::Call,
+            &["servers", server.name(), method.tag],
+            move |operation| describe(&method, operation),
+            move |request| call(servers.clone(), Arc::clone(&shared), request),
+        ));
+    }
+}
+
+async fn call<S>(servers: Durable<S>, method: Arc<Method>, request: Request) -> Answer {
+    let text = [&request.body, JsonRequest::STRICT].concat();
+    // Outside the scope of a system no address can be read, so an argument cannot point at another tenant's key.
+    (method.read)(&text).map_err(Problem::invalid_value)?;
+    let message = JsonRequest { tag: method.tag.to_owned(), version: Some(method.version), text };
+    let server = servers.key(&request.key);
+    if !method.is_call {
+        configured(server.cast_json(JsonCast(message)), &request)?.await?;
+        return Ok(StatusCode::ACCEPTED.into_response());
+    }
+    match configured(server.call_json(message), &request)?.await? {
+        Ok(reply) if method.returns_result => unwrapped(&reply),
+        Ok(reply) => Ok(problem::json(reply)),
+        Err(failure @ JsonFailure::Refused { .. }) => Err(Problem::rejected_by_leader(&failure)),
+        Err(failure) => Err(Problem::internal(failure.executed().into()).logging(&failure)),
+    }
+}
+
+fn configured<R>(call: DurableCall<R>, request: &Request) -> Result<DurableCall<R>, Problem> {
+    let call = call.timeout(request.timeout);
+    Ok(match request.idempotency_key()? {
+        Some(key) => call.idempotency_key(key),
+        None => call,
+    })
+}
+
+fn unwrapped(reply: &str) -> Answer {
+    match serde_json::from_str::<Result<&RawValue, Box<RawValue>>>(reply) {
+        Ok(Ok(value)) => Ok(problem::json(value.get().to_owned())),
+        Ok(Err(error)) => Err(Problem::of_handler(error)),
+        Err(_) => {
+            Err(Problem::internal(Executed::Yes).logging(&"the leader's build replies with no `Result`"))
+        }
+    }
+}
+
+fn describe(method: &Method, operation: &mut Operation<'_>) {
+    let description = method.description.as_ref();
+    let docs = description.into_iter().flat_map(|description| description.docs);
+    operation.named(
+        method.tag,
+        &Vec::from_iter(docs.map(|line| line.strip_prefix(' ').unwrap_or(line))).join("\n"),
+    );
+    operation.takes_idempotency_key();
+    let arguments = arguments(method, operation);
+    operation.body(&arguments);
+    if !method.is_call {
+        return operation.returns_nothing("202", "The message is stored, and takes effect once.");
+    }
+    // The macro does not see a `Result` in a `Box`.
+    let reply = description.filter(|description| description.error.is_some() == method.returns_result);
+    let value = operation.output(reply.map_or(any, |reply| reply.value));
+    operation.returns("The turn is committed.", &value);
+    if method.returns_result {
+        let error = operation.output(reply.and_then(|reply| reply.error).unwrap_or(any));
+        let with_error = json!({"type": "object", "properties": {"error": error}, "required": ["error"]});
+        let problem = json!({"allOf": [operation.output(schema::<Problem>()), with_error]});
+        operation.response("422", "The handler has returned an error.", problem::MEDIA_TYPE, &problem);
+    }
+}
+
+fn arguments(method: &Method, operation: &mut Operation<'_>) -> Value {
+    let Some(arguments) = method.description.as_ref().and_then(|description| description.arguments.as_ref())
+    else {
+        return json!({});
+    };
+    let required = Vec::from_iter(
+        arguments.iter().filter(|argument| argument.is_required).map(|argument| argument.name),
+    );
+    let mut object =
+        json!({"type": "object", "properties": {}, "required": required, "additionalProperties": false});
+    for argument in arguments {
+        object["properties"][argument.name] = operation.input(argument.schema);
+    }
+    object
+}
+
+impl<T: Serialize + DeserializeOwned + 'static> Source for Follower<T> {
+    async fn next(&mut self) -> Result<Option<Event>, Problem> {
+        let event = match Follower::next(self).await {
+            Ok((_, entry)) => Event::default().data(to_json(&entry)?),
+            Err(durable::Error::Gap { first }) => events::gap(first),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Some(event.id(events::checked(self.cursor())?)))
+    }
+}

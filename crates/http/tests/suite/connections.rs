@@ -1,0 +1,106 @@
+//! Slow clients, and the drain.
+
+use std::io;
+
+use axum::Router;
+use axum::routing::get;
+use clusterluck::sim::SECOND;
+use http_api::Serving;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::service::*;
+
+struct Pipes(mpsc::Receiver<DuplexStream>);
+
+impl axum::serve::Listener for Pipes {
+    type Io = DuplexStream;
+    type Addr = ();
+
+    async fn accept(&mut self) -> (DuplexStream, ()) {
+        (self.0.recv().await.unwrap(), ())
+    }
+
+    fn local_addr(&self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Dialer(mpsc::Sender<DuplexStream>);
+
+fn serve(router: Router) -> (Dialer, Serving) {
+    let router = router
+        .route("/", get("hello"))
+        .route("/slow", get(|| pass(20)))
+        .route("/large", get(async || "x".repeat(100_000)));
+    let (sender, receiver) = mpsc::channel(1);
+    (Dialer(sender), Serving::on(Pipes(receiver), router))
+}
+
+impl Dialer {
+    async fn send(&self, text: &str) -> DuplexStream {
+        let (mut client, server) = tokio::io::duplex(1_024);
+        self.0.send(server).await.unwrap();
+        client.write_all(text.as_bytes()).await.unwrap();
+        client
+    }
+
+    async fn get(&self, path: &str) -> DuplexStream {
+        self.send(&format!("GET {path} HTTP/1.1\r\n\r\n")).await
+    }
+}
+
+/// All that the server sends, and after how many seconds it closes.
+async fn rest(mut client: DuplexStream) -> (String, u64) {
+    let began = Instant::now();
+    let mut text = String::new();
+    client.read_to_string(&mut text).await.unwrap();
+    (text, began.elapsed().as_secs())
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_stage_of_a_connection_has_its_own_time() {
+    let (dialer, _serving) = serve(Router::new());
+    let mut reused = dialer.get("/").await;
+    pass(100).await;
+    reused.write_all(b"GET / HT").await.unwrap();
+    let unfinished = dialer.send("GET / HTTP/1.1\r\nhost").await;
+    for (text, seconds) in <[_; 2]>::from(tokio::join!(rest(reused), rest(unfinished))) {
+        assert!(text.contains("408") && text.contains("too-slow") && seconds == 10, "{seconds}: {text}");
+    }
+    let (text, seconds) = rest(dialer.get("/slow").await).await;
+    assert_eq!((text.matches("HTTP/1.1 ").count(), text.contains("200 OK"), seconds), (1, true, 680));
+    let stalled = dialer.get("/large").await;
+    pass(31).await;
+    assert_eq!(rest(stalled).await.0.len(), 1_024);
+}
+
+#[test]
+fn a_drain_ends_streams_at_once_and_answers_all_requests() {
+    on_node(async |_, http| {
+        let (dialer, serving) = serve(http.0);
+        let stream = dialer.get("/servers/accounts/ada/notes").await;
+        let slow = dialer.get("/slow").await;
+        pass(1).await;
+        let clients = async {
+            pass(9).await;
+            let (late, seconds) = rest(dialer.get("/").await).await;
+            assert!(late.contains("connection: close") && late.ends_with("hello") && seconds == 0, "{late}");
+            assert!(rest(stream).await.0.ends_with("\r\n0\r\n\r\n"));
+            pass(1).await;
+            assert!(dialer.0.is_closed());
+            assert!(rest(slow).await.0.contains("200 OK"));
+        };
+        assert_eq!(tokio::join!(serving.drain(30 * SECOND), clients).0, Ok(()));
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_reports_the_requests_that_it_drops() {
+    let (dialer, serving) = serve(Router::new());
+    let _idle = dialer.get("/").await;
+    let slow = dialer.get("/slow").await;
+    assert_eq!(serving.drain(3 * SECOND).await.unwrap_err().connections, 1);
+    assert_eq!(rest(slow).await, (String::new(), 0));
+}

@@ -1,0 +1,10 @@
+//! The router on simulated nodes, and the server on pipes with paused time. `python/tests/test_http.py` has the real clients.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod calls;
+mod connections;
+mod runs;
+mod service;
+mod streams;
+mod tasks;
+mod views;

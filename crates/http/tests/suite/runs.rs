@@ -1,0 +1,45 @@
+//! Starts, signals, results and cancellations.
+
+use super::service::*;
+
+const START: &str = "PUT /workflows/orders/a";
+const SHOW: &str = "GET /workflows/orders/a";
+const SHIP: &str = "POST /workflows/orders/a/signals/shipped";
+
+#[test]
+fn a_run_starts_once_takes_each_signal_once_and_has_its_view() {
+    on_node(async |node, http| {
+        http.ask(SHOW, "").await.fails(404, "no-run");
+        http.ask(SHIP, r#""x""#).await.fails(404, "no-run");
+        http.ask(START, r#"{"price": 1, "item": {}}"#).await.fails(400, "invalid-value").says("`item`");
+        http.ask(START, r#"{"price": "1"}"#).await.is(201, "");
+        http.ask(START, r#"{"items": {}, "price": 1}"#).await.is(204, "");
+        http.ask(START, r#"{"price": 2}"#).await.fails(409, "input-differs");
+        http.ask("GET /workflows/orders/a/result?wait=1", "").await.is(202, "");
+        assert_eq!(http.ask(SHOW, "").await.json()["view"], "paid");
+
+        http.ask(SHIP, "7").await.fails(400, "invalid-value");
+        let signals = async {
+            for parcel in [r#""x""#, r#""x""#, r#""y""#] {
+                http.ask_with(SHIP, &[("idempotency-key", parcel)], parcel).await.is(202, "");
+            }
+        };
+        tokio::join!(http.ask("GET /workflows/orders/a/result", ""), signals).0.is(200, r#""xy""#);
+        http.ask("GET /workflows/orders/a/result?wait=0", "").await.is(200, r#""xy""#);
+        http.ask(SHIP, r#""z""#).await.fails(409, "run-ended");
+        assert_eq!(http.ask(SHOW, "").await.json()["view"], "shipped");
+        assert_eq!(Http::open(node.http().workflow(ORDERS)).ask(SHOW, "").await.json().get("view"), None);
+    });
+}
+
+#[test]
+fn a_run_without_a_result_shows_its_status_and_not_its_failure() {
+    on_node(async |_, http| {
+        http.ask("PUT /workflows/orders/free", r#"{"price": 0}"#).await.is(201, "");
+        http.ask("GET /workflows/orders/free/result", "").await.fails(409, "no-result").says("failed");
+        http.ask(START, r#"{"price": 1}"#).await.is(201, "");
+        http.ask("POST /workflows/orders/a/cancel", r#"{"dry_run": true}"#).await.fails(400, "invalid-value");
+        http.ask("POST /workflows/orders/a/cancel", "").await.is(202, "");
+        http.ask("GET /workflows/orders/a/result", "").await.fails(409, "no-result").says("cancelled");
+    });
+}

@@ -1,0 +1,49 @@
+"""Public tools against the served OpenAPI document. Only the full gate installs them."""
+
+import contextlib
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from video_site import ROOT, Site
+
+TOOLS = ROOT / "target/tools/openapi/bin"
+
+PROGRAM = """
+import sys
+from video import AuthenticatedClient, models
+from video.api.projects import projects_comment
+from video.api.uploads import uploads_result, uploads_show, uploads_start
+
+client = AuthenticatedClient(sys.argv[1], token="acme", httpx_args={"trust_env": False})
+comment = lambda text: projects_comment.sync("acme/é", client=client, body=models.ProjectsCommentBody(3, text))
+assert [comment("a"), comment("b"), comment("").error] == [0, 1, "Empty"]
+assert uploads_start.sync_detailed("acme/1", client=client, body=models.InputUpload("2.50")).status_code == 201
+assert uploads_result.sync("acme/1", client=client) == "OverQuota"
+assert uploads_show.sync("acme/1", client=client).view.minutes == "2.50"
+assert uploads_show.sync("other/1", client=client).code == "forbidden"
+"""
+
+
+@pytest.fixture(scope="module")
+def api(cookie_file: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with contextlib.ExitStack() as stack:
+        site = Site(tmp_path_factory.mktemp("openapi"), cookie_file, stack)
+        site.start_nodes()
+        yield f"http://{site.http['ash']}/api"
+
+
+def test_a_generated_client_works(api: str, tmp_path: Path) -> None:
+    generate = f"generate --url {api}/openapi.json --meta none --output-path video --fail-on-warning".split()
+    subprocess.run([TOOLS / "openapi-python-client", *generate], cwd=tmp_path, env={"PATH": TOOLS}, check=True)
+    subprocess.run([TOOLS / "python", "-c", PROGRAM, api], cwd=tmp_path, check=True)
+
+
+def test_schemathesis_finds_no_server_error_and_no_reply_beside_its_schema(api: str, tmp_path: Path) -> None:
+    checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
+    words = f"run {api}/openapi.json --url {api} --checks {checks} --seed 1 --max-examples 50".split()
+    # It waits for the end of each response, and a log has none.
+    words += ["--exclude-operation-id", "projects_follow_comments", "--header", "Authorization: Bearer admin"]
+    subprocess.run([TOOLS / "schemathesis", *words], cwd=tmp_path, env={}, check=True)
