@@ -312,6 +312,7 @@ fn summary(run: &Summary) -> serde_json::Value {
         "is_acceptable": run.is_acceptable,
         "queue": run.queue,
         "stopping": run.stopping,
+        "view": run.view.as_ref().map(ToString::to_string),
         "schedule": run.timetable.as_ref().map(schedule),
     })
 }

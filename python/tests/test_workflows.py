@@ -78,6 +78,7 @@ def test_a_run_is_started_followed_signalled_and_awaited(orders: Workflows[Shipp
         run.signal("shipped", "rail", idempotency_key="once")
     assert run.result() == run.execute(Order("tea", 2)) == (Order("tea", 2), "rail")
     ended = run.describe()
+    assert waiting.view == ended.view == ["packed", 2**128 - 1]
     assert (ended.status, ended.result, ended.error) == ("completed", [{"sku": "tea", "count": 2}, "rail"], None)
     journal = [(entry.sort, entry.result) for entry in run.journal()]
     assert journal == [("input", {"sku": "tea", "count": 2}), ("step", 2**128 - 1), ("signal", "rail")]
@@ -93,6 +94,7 @@ def test_a_node_finds_a_paused_run_and_retries_it(ash: str, node_of: NodeOf) -> 
     orders["glass"].start(Order("glass"))
     paused = reached(orders["glass"], "paused")
     assert "it broke" in str(paused.reason)
+    assert paused.view is None
     assert (paused.pending["pack"].failures, paused.pending["pack"].last_error) == (1, "it broke")
     (stuck,) = orders.list("paused")
     assert not orders[stuck.key].describe().is_acceptable

@@ -143,6 +143,7 @@ async fn order(wf: Workflow, order: Order) -> Result<(Order, String), Failure> {
     });
     pack.retry(Retry::default().pause_after(1)).await?;
     wf.set_label("packed");
+    wf.set_view(Flow::<(), ()>::named("orders").view(), &("packed".to_owned(), u128::MAX));
     let carrier: Option<String> = wf.signal("shipped").await?;
     Ok((order, carrier.ok_or("no carrier took it")?))
 }

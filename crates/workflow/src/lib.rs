@@ -107,7 +107,7 @@ pub use queue::{
 };
 #[doc(hidden)]
 pub use server::survey::disagreements;
-pub use server::{PAUSED_REMINDER, WARNING_INDEX};
+pub use server::{PAUSED_REMINDER, UNINDEXED_PREFIX, WARNING_INDEX};
 
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}

@@ -106,6 +106,8 @@ class RunSummary:
     schedule: ScheduleSummary | None = None
     stopping: int = 0
     """How many tasks and blocking steps it has given up that still run. It begins no operation meanwhile."""
+    view: Any = None
+    """The view that its function has set, as JSON data. `None` if it has set none."""
 
 
 @dataclass(frozen=True)
@@ -154,7 +156,9 @@ class Progress(Generic[T]):
 
 def summary(text: str) -> RunSummary:
     """Decodes the answer to `describe`."""
-    decoded: RunSummary = _values.read(_with_result(_values.load(text)), RunSummary)
+    fields = _with_result(_values.load(text))
+    fields["view"] = _values.load(fields["view"] or "null")
+    decoded: RunSummary = _values.read(fields, RunSummary)
     return decoded
 
 

@@ -5,6 +5,7 @@ pub(crate) mod documents;
 mod follow;
 mod list;
 pub(crate) mod queues;
+pub(crate) mod replies;
 pub(crate) mod resume;
 mod tasks;
 mod timeline;
@@ -193,7 +194,10 @@ impl Workflow {
             }
             Self::Show { run: Run { kind, key }, values, max, before } => {
                 let shown = ask(&session, control::ShowRun { kind, key, before, limit: max }).await?;
-                exact(&Shown::new(&shown, Json), timeline::text(&shown, values, terminal_columns()))
+                exact(
+                    &Shown::new(&shown, Json),
+                    timeline::text(&replies::unwrapped(shown), values, terminal_columns()),
+                )
             }
             Self::Start { run, input, wait } => run.start(&session, json(input).await?, wait).await,
             Self::Result(run) => run.result(&session).await,

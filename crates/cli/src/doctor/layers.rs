@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 52] = [
+pub(super) const CODES: [&str; 53] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -56,6 +56,7 @@ pub(super) const CODES: [&str; 52] = [
     "workflow-failing",
     "workflow-warning",
     "workflow-abandoned",
+    "workflow-unindexed",
     "workflows-unchecked",
     "queue-stuck",
     "schedule-stuck",

@@ -1,8 +1,9 @@
-//! `doctor` names a queue or a schedule that is stuck, and the command that it prints frees it.
+//! `doctor` names a queue, a schedule or an index that is stuck, and the command that it prints frees it.
 
 use std::time::Duration;
 
 use clusterluck::app::prelude::*;
+use clusterluck::workflow::names::{View, ViewIndex};
 use clusterluck::workflow::{Overlap, Retry, Status};
 
 use crate::support::{Place, eventually};
@@ -12,6 +13,11 @@ const CLOSED: Queue = Queue::named("closed");
 const TENANTS: Queue = Queue::named("tenants");
 const ANSWERS: Flow<usize, ()> = Flow::named("answers");
 const PURGES: Flow<(), ()> = Flow::named("purges");
+const SCANS: Flow<u32, ()> = Flow::named("scans");
+const PAGES: View<u32> = SCANS.view();
+/// A run may have 64 values. A long scan exceeds that only at its end, so it is not paused.
+const BY_PAGE: ViewIndex<u32, u32> = PAGES
+    .index("by_page", |pages, run| if run.status.has_ended() { (0..*pages).collect() } else { Vec::new() });
 const DAY: Duration = Duration::from_secs(86_400);
 
 async fn answer(wf: Workflow, queue: usize) -> Result<(), Failure> {
@@ -22,8 +28,13 @@ async fn purge(wf: Workflow, (): ()) -> Result<(), Failure> {
     wf.step("delete", async |_| Err(Failure::new("down"))).retry(Retry::default().pause_after(1)).await
 }
 
+async fn scan(wf: Workflow, pages: u32) -> Result<(), Failure> {
+    wf.set_view(PAGES, &pages);
+    wf.step("scan", async |_| Ok(())).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn the_commands_of_doctor_free_stuck_queues_and_schedules() {
+async fn the_commands_of_doctor_free_stuck_queues_schedules_and_indexes() {
     let place = Place::new();
     let purges =
         workflow::Kind::new(purge).schedule("nightly", durable::Schedule::every(DAY), &(), Overlap::Skip);
@@ -32,6 +43,8 @@ async fn the_commands_of_doctor_free_stuck_queues_and_schedules() {
         .queue(CLOSED, Limits::new().concurrency(0))
         .queue(TENANTS, Limits::new().per_tenant(0))
         .workflow(ANSWERS, answer)
+        .workflow(SCANS, scan)
+        .view_index(BY_PAGE)
         .workflow_with(PURGES, purges);
     let builder =
         Cluster::builder("agents").cookie_file(place.cookie()).data_dir(place.path().join("agents"));
@@ -51,6 +64,14 @@ async fn the_commands_of_doctor_free_stuck_queues_and_schedules() {
     })
     .await;
 
+    for (key, pages) in [("leaflet", 1), ("book", 100)] {
+        program.get(SCANS).key(key).execute(&pages).await.unwrap();
+    }
+    eventually("the index lacks the book", async || {
+        matches!(program.get(BY_PAGE).take(9).await, Err(workflow::Error::Unreadable { .. }))
+    })
+    .await;
+
     let report = node.run(&["doctor", "--timeout", "60s"]).await.document();
     let findings = report["data"]["findings"].as_array().unwrap();
     for (code, says) in [
@@ -58,6 +79,7 @@ async fn the_commands_of_doctor_free_stuck_queues_and_schedules() {
         ("queue-stuck", "`closed`"),
         ("queue-stuck", "`tenants`"),
         ("schedule-stuck", "nightly"),
+        ("workflow-unindexed", r#""book", so the queries of its index `by_page` fail"#),
     ] {
         let finding =
             findings.iter().find(|one| one["code"] == code && one["says"].as_str().unwrap().contains(says));
@@ -70,4 +92,10 @@ async fn the_commands_of_doctor_free_stuck_queues_and_schedules() {
     })
     .await;
     eventually("the schedule starts another run", async || nightly.run_now().await.unwrap()).await;
+    eventually("the index answers", async || {
+        program.get(BY_PAGE).take(9).await.is_ok_and(|runs| runs.len() == 1)
+    })
+    .await;
+    let report = node.run(&["doctor", "--timeout", "60s"]).await.document();
+    assert!(!report["data"]["findings"].to_string().contains("workflow-unindexed"), "{report}");
 }

@@ -177,6 +177,7 @@ async fn a_browser_shows_what_is_wrong_and_reads_nothing_of_it_as_html() {
     browser.shows(&["started with --read-only"]).await;
     browser.click("Overview").await;
     browser.shows(&["checks found nothing"]).await;
+    periods_and_ticks_are_distinct(&mut browser).await;
     browser.click("Cluster").await;
     three.signal(Signal::KILL);
     page.has_state(|state| state["findings"].to_string().contains("n3 has been down")).await;
@@ -184,4 +185,21 @@ async fn a_browser_shows_what_is_wrong_and_reads_nothing_of_it_as_html() {
     browser.run("history.back()").await;
     assert!(!browser.shows(&["n3 has been down", "no answer from n3"]).await.contains("all members agree"));
     browser.close().await;
+}
+
+async fn periods_and_ticks_are_distinct(browser: &mut Browser) {
+    let ages = browser.run("[0, 75e3, 119e3, 36e5, 1692e5].map(ms => span(ms))").await;
+    assert_eq!(ages, json!(["0 s", "1 m 15 s", "1 m 59 s", "1 h", "1 d 23 h"]));
+    let starts = "{
+        const at = ms => new Date(ms).toISOString(), run = { started: at(0), pending: [] };
+        const entries = [59999, 75e3, 259275e3].map(ms => ({ name: 'go', sort: 'signal', began: at(ms), ended: at(ms) }));
+        [...timeline({}, { run, entries }).querySelectorAll('td:nth-child(3)')].map(cell => cell.textContent)
+    }";
+    assert_eq!(browser.run(starts).await, json!(["59.9 s", "1 m 15 s", "3 d 1 m 15 s"]));
+    let axes = "[0.017, 0.1, 0.5, 15].map(per_second => {
+        now.application.history = [{ at_ms: 0, layers: { calls: { per_second } } }];
+        showRates();
+        return [...document.querySelectorAll('#plots text')].slice(0, 3).map(tick => tick.textContent).join(' ');
+    })";
+    assert_eq!(browser.run(axes).await, json!(["0 0.01 0.02", "0 0.05 0.1", "0 0.3 0.6", "0 10 20"]));
 }

@@ -266,9 +266,19 @@ impl Operator<'_> {
         self.shows("workflow list --status scheduled", &["@every 24h, next in 23h"]).await;
     }
 
+    /// Only the JSON has the wrapper.
+    async fn read_a_reply(&self) {
+        let shown = self.data("workflow show jobs bolt/0").await;
+        let debit =
+            shown["entries"].as_array().unwrap().iter().find(|entry| entry["name"] == "debit").unwrap();
+        let balance = debit["value"]["Ok"]["Ok"].as_u64().unwrap();
+        self.shows("workflow show jobs bolt/0 --values", &[&format!("= {balance}\n")]).await;
+    }
+
     async fn use_the_page(&self) {
         self.data("workflow start batches cora/1 100").await;
         self.until_count("batches --status failed", 1).await;
+        self.read_a_reply().await;
         let page = Page::at(&self.node.port, self.place, &["--timeout", "60s"]).await;
         for (line, said) in [
             ("POST /workflows/all/delete?kind=jobs", "the filter is empty"),
@@ -288,14 +298,16 @@ impl Operator<'_> {
         browser.click("cora/1").await;
         let child = self.data("workflow show batches cora/1").await["entries"][0]["child"].clone();
         browser.click(child.as_str().unwrap()).await;
-        browser.shows(&["✗ debit", "refused, and nothing was committed"]).await;
+        let text = browser.shows(&["✗ debit", "over the limit", "refused, and nothing was committed"]).await;
+        assert!(!text.contains(r#""Err""#), "{text}");
 
         browser.click("Workflows").await;
         browser.click("bolt/0").await;
         browser.click("Dry run").await;
         browser.shows(&["would resume `jobs/bolt/0`; to run again: `publish`"]).await;
         browser.click("Resume").await;
-        browser.shows(&["completed", "↺ publish", "✓ publish"]).await;
+        let text = browser.shows(&["completed", "✓ debit", "↺ publish", "✓ publish"]).await;
+        assert!(!text.contains(r#""Ok""#), "{text}");
         browser.click("jobs").await;
         browser.click("failed").await;
         browser.shows(&["bolt/1"]).await;

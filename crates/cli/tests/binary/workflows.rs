@@ -7,6 +7,7 @@ use std::time::Duration;
 use clusterluck::Cluster;
 use clusterluck::durable::Store;
 use clusterluck::metrics::open_metrics;
+use clusterluck::workflow::names::{Flow, View};
 use clusterluck::workflow::{Failure, Kind, Retry, Workflow, Workflows};
 use serde_json::{Value, json};
 
@@ -19,6 +20,7 @@ use crate::ui::Page;
 const ADA: &str = "<i>ada's/1?a=b&c#d";
 /// The first integer that a float rounds.
 const LARGE: u64 = (1 << 53) + 1;
+const STAGE: View<(String, u64)> = Flow::<u64, u64>::named("orders").view();
 const PATIENCE: Duration = Duration::from_secs(100);
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -35,6 +37,7 @@ async fn order(wf: Workflow, has_courier: Arc<AtomicBool>, cents: u64) -> Result
         expired = wf.sleep_until("deadline", deadline) => expired?,
     }
     wf.set_label("shipping");
+    wf.set_view(STAGE, &("<b>packed".to_owned(), paid));
     let ship = wf.step("ship", |_| async {
         if has_courier.load(Ordering::Relaxed) { Ok(()) } else { Err(Failure::new("<img src=x> no courier")) }
     });
@@ -79,7 +82,8 @@ async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
     let ((shop, store), courier) = (open(&place).await, Arc::clone(&has_courier));
     let retry = Retry::default().backoff(Duration::from_millis(40), DAY).pause_after(3);
     let orders = Kind::new(move |wf, cents| order(wf, Arc::clone(&courier), cents));
-    Workflows::spawn(&store, "orders", orders.retry(retry).signal::<u8>("packed")).unwrap();
+    let orders = orders.retry(retry).signal::<u8>("packed").signal::<String>("note");
+    Workflows::spawn(&store, "orders", orders).unwrap();
     Workflows::spawn(&store, "mail", Kind::new(mail)).unwrap();
     let entry = place.node("entry", &["--weight", "0", "--meet", &shop.address().to_string()]).await;
     eventually("entry reaches the store", async || run(&entry, "list").await.success).await;
@@ -88,6 +92,7 @@ async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
     lists_have_the_most_urgent_first_and_every_run_once(&entry).await;
     mistakes_are_errors(&entry).await;
     journals_are_drawn_and_paged(&place, &entry).await;
+    views_and_declared_signals_are_shown(&entry).await;
     a_wait_for_a_paused_run_says_why(&place, &entry).await;
     doctor_and_metrics_report_workflows_and_no_reminder(&entry, &shop).await;
     has_courier.store(true, Ordering::Relaxed);
@@ -151,7 +156,8 @@ async fn a_divergence_is_shown_and_accepted(place: &Place, node: &Node<'_>, stor
     browser.click("Workflows").await;
     browser.click("paused").await;
     browser.click("june").await;
-    browser.shows(&["v1.2, lenient rules", r#"→ "<b>ada""#, "was set aside"]).await;
+    let text = browser.shows(&["v1.2, lenient rules", r#"→ "<b>ada""#, "was set aside"]).await;
+    assert!(!text.contains("↳ →"), "{text}");
     browser.run("window.confirm = () => true").await;
     browser.click("Accept and go on").await;
     browser.shows(&["completed", "✓ accepted"]).await;
@@ -250,7 +256,7 @@ async fn mistakes_are_errors(node: &Node<'_>) {
         ("start orders b 3", "already started with another input"),
         ("start orders x true", "the input has another type"),
         ("signal orders c packed yes", "not valid JSON"),
-        ("signal orders c pakced 1", "expected `packed`"),
+        ("signal orders c pakced 1", "expected `note` or `packed`"),
         ("signal orders d packed 1", "already ended, as cancelled"),
         ("retry orders d", "nothing was retried"),
         ("cancel imports 2025", "no node spawns `imports`"),
@@ -278,6 +284,19 @@ async fn journals_are_drawn_and_paged(place: &Place, node: &Node<'_>) {
     assert_eq!([&first["earlier"], &first["entries"][0]["value"], &first["entries"][4]["value"]], [0, 0, 4]);
     let mut follow = running(place.towards(&node.port).args(["workflow", "follow", "orders", "c"]));
     assert_eq!(line_of(&mut follow, "workflow").await["value"], json!({"value": ["reserve", "shelf 4"]}));
+}
+
+async fn views_and_declared_signals_are_shown(node: &Node<'_>) {
+    let shown = data(node, &format!("show orders {ADA}")).await;
+    assert_eq!(shown["view"], json!(["<b>packed", LARGE]));
+    assert_eq!(shown["signals"], json!(["note", "packed"]));
+    let drawn = run(node, "show orders b --text").await.out;
+    for part in [r#"view      ["<b>packed",2]"#, "signals   note, packed"] {
+        assert!(drawn.contains(part), "no {part} in {drawn}");
+    }
+    let plain = data(node, "show mail welcome").await;
+    assert_eq!(plain.get("view"), None);
+    assert_eq!(plain["signals"], json!([]));
 }
 
 async fn a_wait_for_a_paused_run_says_why(place: &Place, node: &Node<'_>) {
@@ -352,6 +371,7 @@ async fn the_page_leads_to_a_stuck_run_and_retries_it(place: &Place, node: &Node
     browser
         .shows(&["paused", "input 9007199254740993", "! ship", "last error: <img src=x> no courier"])
         .await;
+    browser.shows(&[r#"view ["<b>packed", 9007199254740993]"#]).await;
     browser.click("Retry now").await;
     assert!(!browser.shows(&["completed", "result 9007199254740993", "✓ ship"]).await.contains("Retry now"));
 
@@ -362,10 +382,23 @@ async fn the_page_leads_to_a_stuck_run_and_retries_it(place: &Place, node: &Node
     browser.run("document.getElementById('flow').value = 'orders'").await;
     browser.submit("#run", "c").await;
     browser.shows(&["… deadline", "Send signal"]).await;
-    browser.submit("#signal", "pakced").await;
-    browser.shows(&["has no signal `pakced`"]).await;
+    let choice = "[$('signal').hidden, $('declared').hidden, $('declared').length, $('declared').value]";
+    assert_eq!(browser.run(choice).await, json!([true, false, 2, "packed"]));
+    browser.run("$('declared').value = 'note'; runView(visit.query).then(() => true)").await;
+    browser.submit("#payload", "7").await;
+    browser.shows(&["the signal `note` has another type"]).await;
+    browser.submit("#payload", r#""fragile""#).await;
+    browser.shows(&["sent the signal `note`"]).await;
     browser.run("window.confirm = () => true").await;
     browser.click("Cancel run").await;
     browser.shows(&["the run was cancelled", "ended"]).await;
+
+    // This kind declares no signals.
+    browser.click("Workflows").await;
+    browser.click("welcome").await;
+    browser.shows(&["mailbox full", "Send signal"]).await;
+    assert_eq!(browser.run(choice).await, json!([false, true, 0, ""]));
+    browser.submit("#signal", "hurry").await;
+    browser.shows(&["sent the signal `hurry`"]).await;
     browser.close().await;
 }

@@ -194,6 +194,10 @@ pub struct RunJournal {
     pub now_ms: u64,
     /// The build that began the journal.
     pub build: Option<String>,
+    /// The view that its function has set.
+    pub view: Option<String>,
+    /// The names of the signals that its kind declares, sorted.
+    pub signals: Vec<String>,
 }
 
 /// Changes a run. The answer is false if there was nothing to do.

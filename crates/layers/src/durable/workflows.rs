@@ -67,6 +67,8 @@ impl DurableLayer {
             true => match run.describe().await {
                 Ok(summary) => {
                     resumes.clone_from(&summary.resumed);
+                    shown.view = summary.view.as_ref().map(ToString::to_string);
+                    shown.signals.clone_from(&summary.signals);
                     run_info(&kind, &key, summary)
                 }
                 Err(Error::Store(error)) => undescribed(&kind, &key, error.to_string()),

@@ -87,6 +87,9 @@ pub struct Summary {
     /// Its [view](crate::Workflow::set_view).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view: Option<Payload>,
+    /// The names of the signals that its kind [declares](crate::Kind::signal) on its leader, sorted. A leader of release 0.1.4 reports none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signals: Vec<String>,
     #[serde(default)]
     pub(crate) mode: Mode,
     #[serde(default)]

@@ -229,9 +229,9 @@ impl HandleCall<Describe> for Server {
         &mut self,
         _: Describe,
         reply: ReplyTo<Result<Payload, Error>>,
-        _: &mut Cx<Self>,
+        cx: &mut Cx<Self>,
     ) -> Outcome {
-        reply.send(self.describe())
+        reply.send(self.describe_with(definition(cx).signals.keys().cloned().collect()))
     }
 }
 

@@ -80,6 +80,8 @@ use crate::queue::Grant;
 pub const PAUSED_REMINDER: &str = "paused";
 /// The index behind [`Workflows::warnings`](crate::Workflows::warnings). A leader of release 0.1.3 lacks it.
 pub const WARNING_INDEX: &str = "warning";
+/// Before the name of a [view's index](crate::names::View::index), it names the index of the runs that are missing there.
+pub const UNINDEXED_PREFIX: &str = views::UNINDEXED_PREFIX;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Server {
@@ -277,7 +279,7 @@ impl Server {
         }
     }
 
-    fn summary(&self) -> Option<Summary> {
+    fn summary(&self, signals: Vec<String>) -> Option<Summary> {
         let mut summary = Summary {
             status: self.status()?,
             label: self.label.clone().map(|(label, _)| label),
@@ -298,6 +300,7 @@ impl Server {
             resumed: self.extras.resumed.clone(),
             stopping: self.extras.stopping.len() as u64,
             view: self.extras.view.clone(),
+            signals,
             mode: self.checks.mode,
             edition: self.checks.edition,
             reconciled: self.checks.reconciled,
@@ -321,8 +324,13 @@ impl Server {
         Some(summary)
     }
 
+    /// For a node that lacks the kind's definition.
     fn describe(&self) -> Result<Payload, Error> {
-        Payload::unlimited(&self.summary().ok_or(Error::NotFound)?, Form::Compact)
+        self.describe_with(Vec::new())
+    }
+
+    fn describe_with(&self, signals: Vec<String>) -> Result<Payload, Error> {
+        Payload::unlimited(&self.summary(signals).ok_or(Error::NotFound)?, Form::Compact)
     }
 
     fn is_acceptable(&self) -> bool {

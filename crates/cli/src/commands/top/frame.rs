@@ -153,7 +153,13 @@ fn numbers(rate: &Rate) -> [Cell; 4] {
     reason = "a rate is not negative, and is rounded"
 )]
 fn per_second(rate: f64) -> String {
-    if rate > 0.0 && rate < 9.95 { format!("{:.1}", rate.max(0.1)) } else { count(rate.round() as u64) }
+    if rate > 0.0 && rate < 0.095 {
+        format!("{:.2}", rate.max(0.01))
+    } else if rate > 0.0 && rate < 9.95 {
+        format!("{rate:.1}")
+    } else {
+        count(rate.round() as u64)
+    }
 }
 
 fn cut(text: &str, columns: usize) -> String {
@@ -171,6 +177,11 @@ mod tests {
     use super::*;
     use crate::activity::Round;
     use crate::activity::tests::report;
+
+    #[test]
+    fn low_rates_differ_and_are_not_zero() {
+        assert_eq!([0.0, 0.001, 0.05, 0.1, 12.4].map(per_second), ["0", "0.01", "0.05", "0.1", "12"]);
+    }
 
     #[test]
     fn a_frame_fits_any_terminal_and_counts_the_rows_that_it_omits() {

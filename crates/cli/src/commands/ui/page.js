@@ -26,10 +26,10 @@ const dot = at => make("span", { className: "dot", style: `background: ${colour(
 const named = at => make("span", {}, dot(at), make("b", {}, now.members[at].id));
 const whole = number => number.toLocaleString("en");
 const counted = (number, noun) => `${whole(number)} ${noun}${number === 1 ? "" : "s"}`;
-const span = ms => {
-  const units = [["d", 86400], ["h", 3600], ["m", 60], ["s", 1]], seconds = ms / 1000;
-  const [unit, size] = units.find(([, size]) => seconds >= size) ?? units[3];
-  return `${Math.floor(seconds / size)} ${unit}`;
+// A period in its `count` largest units, without those that are zero.
+const span = (ms, count = 2) => {
+  const parts = [[ms / 864e5, "d"], [ms / 36e5 % 24, "h"], [ms / 6e4 % 60, "m"], [ms / 1e3 % 60, "s"]], isUsed = ([number]) => number >= 1;
+  return parts.slice(parts.findIndex(isUsed)).slice(0, count).filter(isUsed).map(([number, unit]) => `${Math.floor(number)} ${unit}`).join(" ") || "0 s";
 };
 const address = (view, query = {}) =>
   `#/${view}?${new URLSearchParams(Object.entries(query).filter(([, value]) => value))}`.replace(/\?$/, "");
@@ -56,7 +56,8 @@ async function ask(path, message) {
 /** How much of something a second, between the last two looks; null at the first. */
 const rate = (count, earlier) => earlier == null || count == null ? null
   : Math.max(0, count - earlier) * 1000 / (now.at_ms - before.at_ms);
-const shown = rate => rate === null ? "" : rate.toFixed(rate < 9.95 ? 1 : 0);
+// A low rate keeps one significant digit, which is all that the ticks of a plot have.
+const shown = rate => rate === null ? "" : rate > 0 && rate < .1 ? `${+rate.toPrecision(1)}` : rate.toFixed(rate < 9.95 ? 1 : 0);
 
 /** A finding quotes a durable key as "kind/key". That becomes a link, unless it has escapes. */
 /** The key or run that a finding is about. */

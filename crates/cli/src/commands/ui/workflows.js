@@ -7,7 +7,7 @@ const relative = run => runLink(...run.split(/\/(.*)/s, 2), run);
 const badge = status => make("span", { className: `badge ${STATUSES[status] ?? "note"}` }, status ?? "unknown");
 const when = time => time && `${time.slice(0, 19).replace("T", " ")} UTC`;
 const queueLink = queue => link("queues", {}, queue);
-const lasted = ms => ms < 1000 ? `${Math.max(0, ms)} ms` : ms < 60000 ? `${(ms / 1000).toFixed(1)} s` : span(ms);
+const lasted = (ms, units) => ms < 1000 ? `${Math.max(0, ms)} ms` : ms < 60000 ? `${(Math.floor(ms / 100) / 10).toFixed(1)} s` : span(ms, units);
 
 async function runView(query) {
   const shown = await read("workflows/run", { limit: 100, ...query }), { run, input } = shown;
@@ -17,7 +17,8 @@ async function runView(query) {
     schedule: schedule?.line, next: schedule && (schedule.paused ? make("span", { className: "note" }, "paused") : when(schedule.next)),
     overlap: schedule?.overlap, "waits for": run.queue && queueLink(run.queue), parent: run.parent && relative(run.parent), started: when(run.started),
     build: shown.build && `${shown.build}${run.obstacle ? "" : run.strict ? ", strict rules" : ", lenient rules"}`,
-    restarted: run.restarts && counted(run.restarts, "time"), ended: when(run.ended), input: value(input), result: value(run.result) });
+    restarted: run.restarts && counted(run.restarts, "time"), ended: when(run.ended), input: value(input), view: value(shown.view),
+    result: value(run.result) });
   const isStuck = ["paused", "retrying"].includes(run.status);
   if (query === visit.query) {
     const isOpen = !run.ended && !run.obstacle, isScheduled = isOpen && run.status === "scheduled";
@@ -27,12 +28,22 @@ async function runView(query) {
     for (const [id, isOffered] of Object.entries(offered)) $(id).hidden = !isOffered;
     if (schedule && document.activeElement !== $("policy")) $("policy").value = schedule.overlap;
     $("operations").replaceChildren(...[...new Set(shown.entries.map(({ name }) => name))].map(value => make("option", { value })));
-    $("signals").replaceChildren(...run.pending.filter(({ sort }) => sort === "wait").map(({ name }) => make("option", { value: name })));
+    offerSignals(shown.signals, run.pending.filter(({ sort }) => sort === "wait").map(({ name }) => name));
   }
   return [make("section", { className: { bad: "fault", note: "warning" }[run.obstacle ? "note" : STATUSES[run.status]] ?? "" },
     make("div", { className: "text" }, badge(run.status), run.cancelling ? " being cancelled " : " ", make("b", {}, run.obstacle ?? run.reason ?? (isStuck ? run.why : ""))),
     make("dl", {}, ...facts.flatMap(([name, fact]) => fact ? [make("dt", {}, name), make("dd", {}, fact)] : []))),
   schedule ? pastRuns(run) : timeline(query, shown)];
+}
+
+// A kind that declares no signals takes any name. A poll must not change the operator's choice.
+function offerSignals(declared, awaited) {
+  const select = $("declared"), first = declared.find(name => awaited.includes(name));
+  select.hidden = !declared.length;
+  $("signal").hidden = $("signal").disabled = !select.hidden;
+  $("signals").replaceChildren(...awaited.map(value => make("option", { value })));
+  if (select.hidden || JSON.stringify(declared) === JSON.stringify([...select.options].map(option => option.value))) return;
+  select.replaceChildren(...declared.map(value => make("option", { value, defaultSelected: value === first }, value)));
 }
 
 function pastRuns({ kind, schedule }) {
@@ -55,17 +66,17 @@ function timeline(query, { run, entries, earlier, now: at, build: firstBuild }) 
     const tries = failures + lost + !!(ended || worker || !due && !queue && !isPaused);
     const bar = make("i", { className: `${state} ${ended ? "" : "open"} ${sort === "signal" ? "point" : ""}`,
       style: `left: ${share(from - first)}; width: ${share(to - from)}` });
-    const notes = [target && `→ ${target}`, voided && "no longer counts: the run was resumed", refused && "refused, and nothing was committed",
+    const notes = [target, voided && "no longer counts: the run was resumed", refused && "refused, and nothing was committed",
       lost && `${counted(lost, "attempt")} lost in a change of leader, or with a worker`, worker && `runs on the worker ${worker}`,
       queue && (queue.startsWith("task:") ? `waits for a worker of ${queue.slice("task:".length)}` : `waits for a permit of ${queue}`),
       cancelling && "the child is cancelled", error ?? (last_error && `last error: ${last_error}`),
       due && !isPaused && `${sort === "sleep" ? "ends" : "next attempt"} in ${span(Math.max(0, Date.parse(due) - Date.parse(at)))}`].filter(Boolean);
     return [...deploy, row(make("td", { className: `name ${state}`, title: name }, `${voided ? "↺" : error || refused ? "✗" : ended ? "✓" : failures ? "!" : "…"} `, make("b", {}, name), nth ? ` #${nth + 1}` : ""),
-      cell(sort, "faint"), cell(lasted(from - Date.parse(run.started)), "n"), cell(sort === "signal" ? "" : lasted(to - from), "n"),
+      cell(sort, "faint"), cell(lasted(from - Date.parse(run.started), 4), "n"), cell(sort === "signal" ? "" : lasted(to - from), "n"),
       cell(/step|transaction/.test(sort) ? whole(tries) : "", failures + lost ? "n note" : "n"), cell(make("div", {}, bar), "track"),
       value && value !== "null" ? valueCell(value) : cell("")),
     ...child ? [row(make("td", { className: "text sequel faint", colSpan: 7 }, "↳ child ", relative(child)))] : [],
-    ...notes.length ? [sequel(`↳ ${notes.join(" · ")}`, state === "bad" ? "bad" : "faint")] : []];
+    ...notes.length ? [sequel(`${target ? "→" : "↳"} ${notes.join(" · ")}`, state === "bad" ? "bad" : "faint")] : []];
   });
   return card("Timeline", make("nav", { className: "pager", hidden: !earlier && !query.before },
     earlier ? link("workflows/run", { ...query, before: entries[0].number }, `${whole(earlier)} earlier`) : faint("none earlier"),
@@ -77,6 +88,7 @@ function enterRun({ kind = "", key = "" }) {
   $("path").replaceChildren(link("workflows", {}, "Workflows"), faint("›"), link("workflows", { kind }, kind), faint("›"), make("b", {}, key));
   $("acting").hidden = $("resuming").hidden = $("acted").hidden = true;
   $("resuming").reset();
+  $("declared").replaceChildren();
 }
 
 async function act(action, query, json = "") {
@@ -110,5 +122,5 @@ $("acting").oninput = $("acting").onreset = () => signalKey = undefined;
 $("acting").onsubmit = submitted => {
   submitted.preventDefault();
   signalKey ??= crypto.getRandomValues(new Uint32Array(4)).join("-");
-  act("signal", { name: $("signal").value, idempotency_key: signalKey }, $("payload").value || "null");
+  act("signal", { name: $($("declared").hidden ? "signal" : "declared").value, idempotency_key: signalKey }, $("payload").value || "null");
 };

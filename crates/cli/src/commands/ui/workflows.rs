@@ -1,5 +1,5 @@
 //! The routes below `/workflows`. They answer with the documents of `clusterluck workflow`, in which each value is JSON text
-//! inside a string, because a browser would round its numbers.
+//! inside a string, because a browser would round its numbers. The replies of calls are unwrapped.
 
 use anyhow::Result;
 use clusterluck::control::{
@@ -15,7 +15,7 @@ use crate::clock::{rfc_3339, typed_ms};
 use crate::commands::durable::documents::Json;
 use crate::commands::workflow::documents::{Queue, Queues, Runs, Shown};
 use crate::commands::workflow::queues::parsed_rate;
-use crate::commands::workflow::{Run, Search, checked, named_page, outcome, resume};
+use crate::commands::workflow::{Run, Search, checked, named_page, outcome, replies, resume};
 use crate::render::json::each;
 
 /// A valid request.
@@ -114,7 +114,10 @@ impl Request {
                 let counts = Value::from_iter(ask(session, member, &command).await?);
                 json!({"counts": counts, "max": control::RUNS_MAX}).to_string()
             }
-            Self::Show(command) => to_string(&Shown::new(&ask(session, member, &command).await?, as_text))?,
+            Self::Show(command) => {
+                let shown = replies::unwrapped(ask(session, member, &command).await?);
+                to_string(&Shown::new(&shown, as_text))?
+            }
             Self::Change(run, change, idempotency_key) => {
                 let command = run.command(session, change, idempotency_key);
                 to_string(&outcome(&command, ask(session, member, &command).await?).map_err(rejected)?)?

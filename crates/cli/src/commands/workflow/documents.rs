@@ -34,6 +34,11 @@ document! {
         /// Absent for a schedule.
         #[serde(skip_serializing_if = "Option::is_none")]
         input: Option<Json> = shown.input.clone().map(embed),
+        /// The view that its function has set. Absent if it has none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        view: Option<Json> = shown.view.clone().map(embed),
+        /// The signals that its kind declares. Empty if it takes any name, or if they are unknown.
+        signals: Vec<String>,
         /// The build that began its journal.
         build: Option<String>,
         /// The last entries of its journal, oldest first.

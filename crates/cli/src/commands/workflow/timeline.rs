@@ -53,7 +53,7 @@ pub(super) fn text(shown: &RunJournal, shows_values: bool, columns: usize) -> St
     text
 }
 
-fn facts(RunJournal { run, input, now_ms, build, .. }: &RunJournal, columns: usize) -> String {
+fn facts(RunJournal { run, input, now_ms, build, view, signals, .. }: &RunJournal, columns: usize) -> String {
     let (name, style) = (printable(&format!("{}/{}", run.kind, run.key)), style(run));
     let cancelling = if run.is_cancelling { ", being cancelled" } else { "" };
     let mut text =
@@ -67,6 +67,7 @@ fn facts(RunJournal { run, input, now_ms, build, .. }: &RunJournal, columns: usi
     let restarts = (run.restarts > 0).then(|| counted(run.restarts, "time"));
     let stopping = (run.stopping > 0)
         .then(|| format!("waits for {} to stop", counted(run.stopping, "cancelled attempt")));
+    let takes_signals = run.ended_ms.is_none() && status(run) != "scheduled" && !signals.is_empty();
     let rules = if run.is_strict { "strict" } else { "lenient" };
     let build = build
         .as_ref()
@@ -87,7 +88,9 @@ fn facts(RunJournal { run, input, now_ms, build, .. }: &RunJournal, columns: usi
         ("build", build, 1),
         ("restarted", restarts, 1),
         ("ended", run.ended_ms.map(at), 1),
+        ("signals", takes_signals.then(|| signals.join(", ")), NOTE_LINES_MAX),
         ("input", input.clone(), NOTE_LINES_MAX),
+        ("view", view.clone(), REASON_LINES_MAX),
         ("result", run.result.clone(), NOTE_LINES_MAX),
     ] {
         let parts = fact.iter().flat_map(|fact| wrapped(fact, columns.saturating_sub(10), lines));
@@ -139,7 +142,7 @@ fn table(run: &RunInfo, operations: &[&OperationInfo], axis: Axis, columns: usiz
         table.whole_row([
             Cell::styled(format!("{mark} {name}{nth}"), style),
             Cell::styled(&operation.sort, FAINT),
-            duration(operation.began_ms.saturating_sub(run.started_ms.unwrap_or(axis.from_ms))).into(),
+            offset(operation.began_ms.saturating_sub(run.started_ms.unwrap_or(axis.from_ms))).into(),
             if operation.sort == "signal" { String::new() } else { duration(took_ms) }.into(),
             Cell::styled(
                 tries,
@@ -269,6 +272,18 @@ fn duration(ms: u64) -> String {
     }
 }
 
+/// A start keeps its seconds. With two units, all operations after a wait of days would show the same start.
+fn offset(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    if seconds < 60 {
+        return duration(ms);
+    }
+    let units =
+        [(seconds / 86_400, 'd'), (seconds / 3_600 % 24, 'h'), (seconds / 60 % 60, 'm'), (seconds % 60, 's')];
+    let used = units.into_iter().filter(|(number, _)| *number > 0);
+    Vec::from_iter(used.map(|(number, unit)| format!("{number}{unit}"))).join(" ")
+}
+
 /// Foreign text on at most `lines_max` lines, broken at spaces where it has them.
 fn wrapped(text: &str, columns: usize, lines_max: usize) -> Vec<String> {
     let (text, columns, mut lines) = (on_one_line(text), columns.max(20), Vec::new());
@@ -353,6 +368,16 @@ input     450
     next attempt in 30s
 ";
         assert_eq!(plain(&order(), 62), drawn);
+    }
+
+    #[test]
+    fn late_starts_keep_their_seconds() {
+        let mut shown = order();
+        for (ms, start) in [(75_000, " 1m 15s "), (3_601_000, " 1h 1s "), (259_275_000, " 3d 1m 15s ")] {
+            shown.entries[2].began_ms = ms;
+            let drawn = plain(&shown, 80);
+            assert!(drawn.contains(start), "no {start} in {drawn}");
+        }
     }
 
     #[test]

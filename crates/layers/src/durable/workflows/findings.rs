@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use control::metrics::{Kind, Metric, Sample, metric, number};
 use control::{CheckWorkflows, Failure, Finding, NodeStatus, OperationInfo, RunInfo, Severity};
-use durable::{Error, KindInfo, Problem};
-use workflow::{KIND_PREFIX, PAUSED_REMINDER, QUEUE_PREFIX, Status, TASK_PREFIX, WARNING_INDEX, Warning};
+use durable::{Caller, Error, KindInfo, Problem};
+use workflow::{
+    KIND_PREFIX, PAUSED_REMINDER, QUEUE_PREFIX, Status, TASK_PREFIX, UNINDEXED_PREFIX, WARNING_INDEX, Warning,
+};
 
 use super::list::{Rows, Section, rows};
 use super::{now_ms, since_1970_ms, stuck};
@@ -103,6 +105,9 @@ impl DurableLayer {
                 if kind.is_spawned { self.retrying(kind).await } else { self.abandoned(kind).await };
             // The store reports a failing index or a missing leader itself, and the other kinds can still be checked.
             findings.extend(checked.unwrap_or_default());
+            if kind.is_spawned {
+                findings.extend(unindexed(&store, kind).await);
+            }
             // A query would wait for the index.
             if kind.is_spawned
                 && kind.indexes.iter().any(|index| index.name == WARNING_INDEX && index.is_complete)
@@ -168,6 +173,30 @@ impl DurableLayer {
         }
         Ok(None)
     }
+}
+
+/// Reports the first index of the kind's view that lacks a run. A view of another type is missing from all of them.
+async fn unindexed(store: &Caller, KindInfo { name: kind, indexes, .. }: &KindInfo) -> Option<Finding> {
+    let runs = store.kind::<()>(&[KIND_PREFIX, kind].concat());
+    for index in indexes {
+        // A query would wait for an incomplete index.
+        let Some(name) = index.name.strip_prefix(UNINDEXED_PREFIX).filter(|_| index.is_complete) else {
+            continue;
+        };
+        let missing = runs.index::<u64>(&index.name).take(CHECKED_MAX).await.unwrap_or_default();
+        let Some((_, key)) = missing.first() else { continue };
+        let problem = format!(
+            "cannot index the view of its run {key:?}{}, so the queries of its index `{name}` fail",
+            others(missing.len() - 1)
+        );
+        let advice = format!(
+            "see {}; deploy a type and an index function that accept this view, or delete the run with {}",
+            command("show", &[kind, key]),
+            command("delete", &[kind, key])
+        );
+        return Some(finding("workflow-unindexed", Severity::Fault, [kind, key], problem, &advice));
+    }
+    None
 }
 
 /// The warning of a run.
