@@ -1,12 +1,12 @@
 #![doc = include_str!("../README.md")]
 
-use genserver::trace::{TraceContext, Tracer as GenServerTracer, set_tracer};
+use genserver::trace::{LogSpan, TraceContext, Tracer as GenServerTracer, set_tracer};
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState, Tracer};
 use tracing::{Level, Span, Subscriber};
 use tracing_opentelemetry::{OpenTelemetryLayer, OpenTelemetrySpanExt};
 use tracing_subscriber::Layer;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::registry::LookupSpan;
 
 /// A layer for the program's subscriber, which exports the spans of gen_servers through `tracer`.
@@ -27,6 +27,8 @@ where
     let layer = OpenTelemetryLayer::new(tracer).with_location(false).with_threads(false);
     let filter = Targets::new().with_target(SERVERS, Level::INFO);
     let filter = filter.with_targets(targets.iter().map(|target| (*target, Level::INFO)));
+    // Such a span outlasts requests, and one of `targets` may be a prefix of its target.
+    let filter = filter.with_target(LogSpan::TARGET, LevelFilter::OFF);
     layer.with_tracked_inactivity(false).with_target(false).with_filter(filter)
 }
 

@@ -17,7 +17,7 @@ use crate::chain::{Chain, LINKS_MAX};
 use crate::exit::Exit;
 use crate::pid::Pid;
 use crate::system::System;
-use crate::trace::{SpanKind, Traced};
+use crate::trace::{LogSpan, SpanKind, Traced};
 
 /// The circumstances of the handler, or task of a server, that is being polled.
 #[derive(Default)]
@@ -161,7 +161,7 @@ pub(crate) fn adopt(orphan: Box<dyn Orphan>) -> Result<(), Box<dyn Orphan>> {
     })
 }
 
-/// A task that inherits the deadline, the callers and the trace of the handler that starts it. The server itself does not
+/// A task that inherits the deadline, the callers, the trace and the log's span of the handler that starts it. The server itself does not
 /// wait for it.
 pub(crate) fn carry<F>(here: &Pid, future: F) -> Carried<F> {
     let scope = CURRENT.with_borrow(|current| {
@@ -173,7 +173,7 @@ pub(crate) fn carry<F>(here: &Pid, future: F) -> Carried<F> {
     });
     let mut traced = Traced::now();
     traced.begin(here, "task", SpanKind::Internal);
-    Carried { future, scope, traced }
+    Carried { future, scope, traced, log: LogSpan::current() }
 }
 
 pin_project! {
@@ -183,6 +183,7 @@ pin_project! {
         future: F,
         scope: Place,
         traced: Traced,
+        log: LogSpan,
     }
 }
 
@@ -191,6 +192,6 @@ impl<F: Future> Future for Carried<F> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         let carried = self.project();
-        carried.traced.run(|| enter(carried.scope, || carried.future.poll(context)))
+        carried.log.scope(|| carried.traced.run(|| enter(carried.scope, || carried.future.poll(context))))
     }
 }

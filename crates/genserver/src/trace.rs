@@ -47,6 +47,8 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::OnceLock;
 
+#[doc(hidden)]
+pub use netcore::host::LogSpan;
 pub use netcore::trace::{Trace, TraceContext, run, within};
 use thiserror::Error;
 use tracing::Span;
@@ -129,11 +131,23 @@ pub fn span<F: Future>(
     key: &str,
     future: F,
 ) -> impl Future<Output = F::Output> + use<F> {
+    logged_span(LogSpan::default(), parent, name, key, future)
+}
+
+/// Like [`span`], inside `log`. The trace's span stays the current one, which [`fail_current`] and tracers rely on.
+#[doc(hidden)]
+pub fn logged_span<F: Future>(
+    log: LogSpan,
+    parent: Trace,
+    name: &str,
+    key: &str,
+    future: F,
+) -> impl Future<Output = F::Output> + use<F> {
     let mut traced = Traced::of(parent);
     if let Some(part) = &mut traced.0 {
         part.adopt(|| {
             tracing::info_span!(
-                parent: None,
+                parent: log.id().or_else(|| LogSpan::current().id()),
                 "operation",
                 otel.name = name,
                 otel.kind = "internal",
@@ -146,7 +160,7 @@ pub fn span<F: Future>(
     }
     async move {
         let mut future = pin!(future);
-        poll_fn(|task| traced.run(|| future.as_mut().poll(task))).await
+        poll_fn(|task| log.scope(|| traced.run(|| future.as_mut().poll(task)))).await
     }
 }
 
@@ -288,9 +302,9 @@ impl Part {
             let (name, server) = (span_name(server, label), server.to_string());
             let (name, server) = (name.as_str(), server.as_str());
             // Its parent is the tracer's business. As a child in `tracing`, a task's span would keep its handler's from being
-            // exported for as long as the task runs.
+            // exported for as long as the task runs. The log's span is not exported, and a line shows only the current span's ancestors.
             tracing::info_span!(
-                parent: None,
+                parent: LogSpan::current().id(),
                 "handler",
                 otel.name = name,
                 otel.kind = kind,

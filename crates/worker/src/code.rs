@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use genserver::trace;
+use netkernel::host::LogSpan;
 use netkernel::{BoxFuture, host};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -71,8 +72,10 @@ impl Code {
                 );
             })
         };
-        trace::span(trace::decode(&attempt.assignment().trace), "workflow task", attempt.operation(), running)
-            .await
+        let (kind, key) = attempt.run().split_once('/').unwrap_or_default();
+        let log = LogSpan::step(kind, key, attempt.operation(), attempt.number());
+        let parent = trace::decode(&attempt.assignment().trace);
+        trace::logged_span(log, parent, "workflow task", attempt.operation(), running).await
     }
 
     /// A panic is retried like any failure, because a deploy of the workers would not end a pause.

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
-use control::metrics::open_metrics;
 use control::process::Acceptor;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -143,9 +142,7 @@ async fn respond(request: Request<Incoming>, cluster: Option<&Cluster>) -> Respo
             TEXT,
             "the node is starting, and may be verifying its files\n".to_owned(),
         ),
-        ("/metrics", Some(cluster)) => {
-            (StatusCode::OK, OPEN_METRICS, open_metrics(&cluster.checked_metrics().await))
-        }
+        ("/metrics", Some(cluster)) => (StatusCode::OK, OPEN_METRICS, cluster.render_metrics().await),
         ("/live", Some(cluster)) if cluster.servers().panics().failure().is_some() => {
             (StatusCode::SERVICE_UNAVAILABLE, TEXT, "the node has lost a task: restart it\n".to_owned())
         }

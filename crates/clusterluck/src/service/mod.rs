@@ -12,10 +12,12 @@
 //! ```
 //!
 //! [`Builder::from_env`] reads the settings. [`Cluster::run_until_signal`] serves metrics and probes with an [`Exporter`], and stops
-//! the node gracefully.
+//! the node gracefully. [`Cluster::add_metrics`] adds the program's own metrics.
 
 mod env;
 mod exporter;
+mod exposition;
+mod program_metrics;
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -63,11 +65,12 @@ pub enum RunError {
 }
 
 /// The settings of [`Cluster::run_until_signal`].
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Settings {
     grace: Option<Duration>,
     leave_on_exit: bool,
     metrics_listen: Option<Address>,
+    metrics_sources: Vec<program_metrics::Source>,
     holder: Option<exporter::Holder>,
     signals: Option<Signals>,
 }

@@ -44,6 +44,8 @@ mod operations;
 mod own_layers;
 #[cfg(all(feature = "durable", feature = "sim"))]
 mod panics;
+#[cfg(feature = "service")]
+mod program_metrics;
 mod releases;
 mod seeds;
 #[cfg(all(feature = "sim", feature = "table"))]

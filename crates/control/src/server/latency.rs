@@ -3,6 +3,10 @@
 //! [`Kind`] has no histogram, because earlier releases could not read one. A histogram is sent as the three counters that
 //! Prometheus stores for it: `_bucket`, `_sum` and `_count`, in that order.
 
+use std::time::Duration;
+
+use genserver::System;
+
 use crate::metrics::{Kind, Metric, Sample, count, metric};
 use crate::protocol::activity::SeriesInfo;
 
@@ -42,6 +46,36 @@ pub(super) fn metrics(series: &[SeriesInfo]) -> Vec<Metric> {
     metrics.extend(histogram("fsync", "Latency of an fsync of a file or directory", &syncs));
     metrics.extend(of_workflows(series));
     metrics
+}
+
+/// The attempts of workflows, by step. The metrics without that label are released, and so cannot gain it.
+pub(super) fn of_attempts(servers: &System) -> Vec<Metric> {
+    let mut durations =
+        histogram("workflow_attempt", "Duration of one attempt of a step, transaction or task", &[]);
+    let mut failures =
+        errors("workflow_attempt_errors", "Failed and lost attempts of a step, transaction or task", &[]);
+    for subject in servers.statistics().subjects() {
+        for (operation, steps) in subject.attempts().totals() {
+            for (step, totals) in steps {
+                let labels = vec![
+                    ("kind".to_owned(), subject.name().to_owned()),
+                    ("operation".to_owned(), operation.to_owned()),
+                    ("step".to_owned(), step),
+                ];
+                add_series(
+                    &mut durations,
+                    &labels,
+                    totals.cumulative(),
+                    totals.sum.as_secs_f64(),
+                    totals.count,
+                );
+                for (error, number) in totals.errors {
+                    failures.samples.push(sample(&labels, "error", error.to_owned(), number));
+                }
+            }
+        }
+    }
+    durations.into_iter().chain([failures]).filter(|metric| !metric.samples.is_empty()).collect()
 }
 
 /// A node without workflows has none of these.
@@ -112,15 +146,25 @@ fn errors(name: &str, help: &str, series: &[(Labels, &SeriesInfo)]) -> Metric {
 
 fn histogram(of: &str, help: &str, series: &[(Labels, &SeriesInfo)]) -> [Metric; 3] {
     let part = |suffix| metric(Kind::Counter, &format!("{of}_duration_seconds_{suffix}"), help);
-    let [mut buckets, mut sums, mut counts] = ["bucket", "sum", "count"].map(part);
+    let mut parts = ["bucket", "sum", "count"].map(part);
     for (labels, SeriesInfo { latency, .. }) in series {
-        let bounded = latency.cumulative().map(|(bound, number)| (bound_label(bound.as_secs_f64()), number));
-        let all = bounded.chain([("+Inf".to_owned(), latency.count())]);
-        buckets.samples.extend(all.map(|(bound, number)| sample(labels, "le", bound, number)));
-        sums.samples.push(Sample { labels: labels.clone(), value: latency.sum_seconds() });
-        counts.samples.push(Sample { labels: labels.clone(), value: count(latency.count()) });
+        add_series(&mut parts, labels, latency.cumulative(), latency.sum_seconds(), latency.count());
     }
-    [buckets, sums, counts]
+    parts
+}
+
+fn add_series(
+    [buckets, sums, counts]: &mut [Metric; 3],
+    labels: &Labels,
+    cumulative: impl Iterator<Item = (Duration, u64)>,
+    sum_seconds: f64,
+    total: u64,
+) {
+    let bounded = cumulative.map(|(bound, number)| (bound_label(bound.as_secs_f64()), number));
+    let all = bounded.chain([("+Inf".to_owned(), total)]);
+    buckets.samples.extend(all.map(|(bound, number)| sample(labels, "le", bound, number)));
+    sums.samples.push(Sample { labels: labels.clone(), value: sum_seconds });
+    counts.samples.push(Sample { labels: labels.clone(), value: count(total) });
 }
 
 /// OpenMetrics' canonical numbers have two digits in an exponent.

@@ -18,6 +18,7 @@ pub(crate) fn measure(node: &Operated) -> Vec<Metric> {
     metrics.extend(node.last_health.fetched().iter().cloned());
     metrics.extend(of_links(&links(&node.kernel.peers())));
     metrics.extend(latency::metrics(&activity::series(&node.servers)));
+    metrics.extend(latency::of_attempts(&node.servers));
     metrics
 }
 

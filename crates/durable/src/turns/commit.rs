@@ -141,8 +141,9 @@ impl Active {
         let Loaded { kind, server, stored } =
             self.loaded.as_mut().expect("a message is staged on a loaded server");
         let newest = stored.newest;
-        let handler =
-            poll_fn(|context| report_blocking(&self.key, || with_form(newest, || server.poll_turn(context))));
+        let handler = poll_fn(|context| {
+            report_blocking(&self.key, || self.log.scope(|| with_form(newest, || server.poll_turn(context))))
+        });
         let outcome = self.activity.run(kind.options().turn_timeout.min(limit), is_retry, handler).await;
         outcome?.map_err(Error::rolled_back)
     }

@@ -1,5 +1,6 @@
 //! The turn of a reminder or a stored message that is due.
 
+use netkernel::host::LogSpan;
 use shards::Broken;
 
 use super::commit::Cause;
@@ -43,7 +44,13 @@ impl Active {
             Verdict::Later => return Ok(false),
             Verdict::Hold(item, crashes) => self.fail(&item, Failure::Crashes(crashes)).await?,
             Verdict::Run(alone) => {
+                let log = self.log.clone();
+                if item.scheduled.failures > 0 {
+                    let attempt = item.scheduled.failures.saturating_add(1);
+                    self.log = LogSpan::server(self.key.kind(), self.key.name(), Some(attempt));
+                }
                 self.run_item(&item, until_ms).await?;
+                self.log = log;
                 alone.into_iter().for_each(|alone| self.watch.finish(alone));
             }
         }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use genserver::signature::Signature;
 use genserver::{SteppedReply, Tagged};
 use keyed::Key;
+use netkernel::host::LogSpan;
 use netkernel::{Responder, host};
 use shards::Broken;
 
@@ -35,6 +36,8 @@ pub(super) struct Active {
     pub(super) leader: Arc<Leader>,
     pub(super) key: Key,
     pub(super) activity: Arc<Activity>,
+    /// Its turns share it, so that a subscriber formats the key only once.
+    pub(super) log: LogSpan,
     /// `None` until the first message, and after a turn that has failed or stopped the server.
     pub(super) loaded: Option<Loaded>,
     /// The state's row as the task has found it, until a server is made of that or it changes.
@@ -88,6 +91,7 @@ pub(crate) async fn run(leader: Arc<Leader>, key: Key, activity: Arc<Activity>) 
     let items = Items::new(Arc::clone(&leader), key.clone());
     let watch = Watch::new(Arc::clone(&leader), key.clone());
     let mut active = Active {
+        log: LogSpan::server(key.kind(), key.name(), None),
         leader,
         key,
         activity: Arc::clone(&activity),

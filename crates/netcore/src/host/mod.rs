@@ -28,6 +28,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod log_span;
 mod panics;
 mod rare;
 mod running;
@@ -50,6 +51,8 @@ use tokio::task::{JoinError, JoinHandle};
 #[doc(inline)]
 pub use crate::host_select as select;
 
+#[doc(hidden)]
+pub use self::log_span::LogSpan;
 pub use self::panics::{Panics, catch_panic};
 pub use self::rare::{Limit, reached};
 pub use self::tasks::{StopGuard, Tasks};
@@ -138,15 +141,18 @@ pub fn values<K: Ord, V>(map: impl IntoIterator<Item = (K, V)>) -> impl Iterator
 
 /// Starts work that may block, away from the runtime's workers. The work continues if the result is dropped.
 ///
+/// In a durable handler, step or task, its log lines have the same kind, key, step and attempt as the caller's.
+///
 /// # Panics
 ///
 /// Panics outside a tokio runtime.
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
     let unbox = |output: Output| *output.downcast().expect("the work returns this type");
     let counted = threads::count_one();
+    let log = LogSpan::current();
     let work = move || -> Output {
         let _counted = counted;
-        Box::new(work())
+        Box::new(log.scope(work))
     };
     Blocking { task: start_blocking(Box::new(work)), unbox }
 }

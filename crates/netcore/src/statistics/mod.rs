@@ -15,6 +15,7 @@
 //! Memory is bounded: a layer has at most 128 subjects, and a subject 32 operations. The rest is counted under [`OTHER`]. Only tokio's
 //! clock is read, so a simulation repeats exactly.
 
+mod attempts;
 mod histogram;
 mod hot_keys;
 mod series;
@@ -24,6 +25,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::time::Instant;
 
+#[doc(hidden)]
+pub use self::attempts::{AttemptTotals, Attempts};
 pub use self::histogram::Histogram;
 pub use self::hot_keys::HotKey;
 use self::hot_keys::HotKeys;
@@ -42,6 +45,7 @@ pub struct Subject {
     series: [OnceLock<Series>; OPERATIONS_MAX],
     other: OnceLock<Series>,
     hot_keys: Mutex<HotKeys>,
+    attempts: Attempts,
 }
 
 /// The totals of a [`Series`] since it was created.
@@ -95,7 +99,7 @@ impl Subject {
     #[must_use]
     pub fn new(layer: &'static str, name: &str) -> Self {
         let (series, other, hot_keys) = Default::default();
-        Self { layer, name: name.to_owned(), series, other, hot_keys }
+        Self { layer, name: name.to_owned(), series, other, hot_keys, attempts: Attempts::default() }
     }
 
     /// Its layer, such as `table`.
@@ -174,6 +178,13 @@ impl Subject {
     #[must_use]
     pub fn hot_keys(&self) -> Vec<HotKey> {
         locked(&self.hot_keys).read(Instant::now())
+    }
+
+    /// For a kind of workflows, the attempts of each step.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn attempts(&self) -> &Attempts {
+        &self.attempts
     }
 
     /// The totals of each operation.

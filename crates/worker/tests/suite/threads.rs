@@ -11,10 +11,10 @@ use tokio::time::Instant;
 use worker::{Task, Worker};
 use workflow::{Retry, Status};
 
-const FLOWS: Flow<(), ()> = Flow::named("flows");
+pub(super) const FLOWS: Flow<(), ()> = Flow::named("flows");
 const ENCODERS: Queue = Queue::named("encoders");
 const COUNTERS: Server<Counter> = Server::named("counters");
-const PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 const MOMENT: Duration = Duration::from_millis(10);
 /// A faulty engine has gone on by then.
 const TEMPTATION: Duration = Duration::from_millis(1_500);
@@ -38,19 +38,19 @@ fn block_until(holds: impl Fn(Duration) -> bool) {
 }
 
 #[derive(Clone, Default)]
-struct Notes(Arc<Mutex<String>>);
+pub(super) struct Notes(Arc<Mutex<String>>);
 
 impl Notes {
     fn add(&self, text: &str) {
         self.0.lock().unwrap().push_str(text);
     }
 
-    fn all(&self) -> String {
+    pub(super) fn all(&self) -> String {
         self.0.lock().unwrap().clone()
     }
 
     /// It needs no runtime.
-    fn wait_for(&self, text: &str) {
+    pub(super) fn wait_for(&self, text: &str) {
         block_until(|waited| self.all().contains(text) || waited >= PATIENCE);
         assert!(self.all().contains(text), "no `{text}` in: {}", self.all());
     }
@@ -81,7 +81,7 @@ impl Write for Notes {
     }
 }
 
-static LOG: LazyLock<Notes> = LazyLock::new(|| {
+pub(super) static LOG: LazyLock<Notes> = LazyLock::new(|| {
     let log = Notes::default();
     let writer = log.clone();
     tracing_subscriber::fmt()
@@ -92,7 +92,7 @@ static LOG: LazyLock<Notes> = LazyLock::new(|| {
     log
 });
 
-async fn start(app: App, notes: &Notes) -> (Node, TempDir) {
+pub(super) async fn start(app: App, notes: &Notes) -> (Node, TempDir) {
     LazyLock::force(&LOG);
     let folder = tempfile::tempdir().unwrap();
     let builder = Cluster::builder("one").cookie(Cookie::generate().unwrap()).data_dir(folder.path());

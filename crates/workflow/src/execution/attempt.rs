@@ -10,7 +10,9 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use genserver::trace;
 use netkernel::BoxFuture;
+use netkernel::host::LogSpan;
 use tokio::sync::{Mutex, oneshot};
+use tokio::time::Instant;
 
 use crate::execution::Execution;
 use crate::execution::activity::{Activity, STOPS_WITHIN, StopOnDrop, timed_out};
@@ -20,6 +22,7 @@ use crate::execution::perform::{Options, perform};
 use crate::execution::polling::poll_and_restore_budget;
 use crate::execution::report::Report;
 use crate::execution::retry::{Retry, Verdict, exhausted};
+use crate::execution::scope::metric_name;
 use crate::execution::slots::{Slot, Slots};
 use crate::execution::step::Step;
 use crate::execution::trials::Seat;
@@ -251,14 +254,18 @@ impl Attempts<'_, '_> {
         let activity = Arc::clone(step.activity());
         let series = if step.id().sort == Sort::Step { "step" } else { "transaction" };
         let timer = definition.statistics.series(series).start();
+        let began = Instant::now();
+        let log = LogSpan::step(&definition.name, &self.execution.key, &name, step.attempt());
         let attempt = async {
             let outcome = self.within_time(activity.poll(|| work(step)), &activity).await;
             definition.report_blocking(&self.execution.key, &name, &activity);
             wait_for_threads(self.execution, &name, &activity).await;
             outcome.inspect_err(|(error, failure)| trace::fail_current(error, failure.message()))
         };
-        let result = trace::span(trace::capture(), "workflow step", &name, attempt).await;
-        timer.end(result.as_ref().err().map(|(error, _)| *error));
+        let result = trace::logged_span(log, trace::capture(), "workflow step", &name, attempt).await;
+        let error = result.as_ref().err().map(|(error, _)| *error);
+        timer.end(error);
+        definition.statistics.attempts().record(series, &metric_name(&name), Some(began.elapsed()), error);
         result.map_err(|(_, failure)| failure)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use durable::DurableCx;
 use genserver::{Cx, trace};
-use netkernel::host::StopGuard;
+use netkernel::host::{LogSpan, StopGuard};
 
 use super::{Flush, LOST, PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, notify_parent, now_ms};
 use crate::execution::handover::{self, Executor, Tenure};
@@ -121,7 +121,8 @@ impl Server {
         cx.remind_after_loss(LOST, Alarm::Lost);
         self.change(cx, |_| ());
         let name = format!("workflow {}", definition.name);
-        tasks.spawn(trace::span(trace::decode(&self.trace), &name, &key, driver::run(execution)));
+        let log = LogSpan::workflow(&definition.name, &key);
+        tasks.spawn(trace::logged_span(log, trace::decode(&self.trace), &name, &key, driver::run(execution)));
     }
 
     /// Names a new execution in the state, so that a successor can ask it for its attempts.

@@ -9,6 +9,7 @@ use super::turn::{BATCH_BYTES, Turn};
 use super::{definition, permits, typed};
 use crate::execution::report::Report;
 use crate::execution::retry::Retry;
+use crate::execution::scope::metric_name;
 use crate::format::deaths::Process;
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
@@ -161,6 +162,7 @@ impl Turn<'_> {
         let attempts = &mut self.discard_attempt(id).attempts;
         attempts.lost = attempts.lost.saturating_add(1);
         definition(self.cx).statistics.series(series).end(None, Some("lost"));
+        definition(self.cx).statistics.attempts().record(series, &metric_name(&id.name), None, Some("lost"));
     }
 
     /// For half as long as it has waited already.

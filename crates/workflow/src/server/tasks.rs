@@ -16,6 +16,7 @@ use super::reports::UPGRADE_PAUSE;
 use super::turn::Turn;
 use super::{Phase, Server, Until, definition, now_ms, permits};
 use crate::execution::retry::{Retry, Verdict, exhausted};
+use crate::execution::scope::metric_name;
 use crate::format::deaths::Process;
 use crate::format::error::Error;
 use crate::format::failure::{Again, Failure, shortened};
@@ -175,7 +176,9 @@ impl Server {
             TaskOutcome::Returned => return self.lose_task(&id, false, cx).await,
         };
         let took = Duration::from_millis(now_ms(cx).saturating_sub(began_ms));
-        definition(cx).statistics.series("task").record(took, result.is_err().then_some("failed"));
+        let error = result.is_err().then_some("failed");
+        definition(cx).statistics.series("task").record(took, error);
+        definition(cx).statistics.attempts().record("task", &metric_name(&id.name), Some(took), error);
         match result {
             Ok(value) => self.change(cx, |mut turn| turn.record_task(&id, Ok(value))),
             Err(failure) => self.fail_task(id, failure, cx).await,
