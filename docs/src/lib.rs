@@ -68,6 +68,7 @@ page!(transactions, "/pages/transactions.md");
 page!(troubleshooting, "/pages/troubleshooting.md");
 page!(turns, "/pages/turns.md");
 page!(tutorial, "/pages/tutorial.md");
+page!(unit_tests, "/pages/unit-tests.md");
 page!(upgrading, "/pages/upgrading.md");
 page!(values, "/pages/values.md");
 page!(vclock_lesson, "/pages/vclock.md");

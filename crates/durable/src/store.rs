@@ -1,7 +1,7 @@
 //! The store on a node that keeps replicas.
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use genserver::{GenServer, Wire};
 use shards::{Archive, FactorError, Host, Recovery, SplitError};
@@ -169,6 +169,30 @@ impl Store {
             Ok(Ok(items)) => Ok(items),
             _ => Err(Error::unavailable("this node cannot read its files")),
         }
+    }
+
+    /// For a unit test: when the next reminder, message or expiry is due on this node. It passes over the reminders for whose kind and
+    /// name `may_be_late` is true.
+    #[doc(hidden)]
+    pub async fn next_due(&self, may_be_late: fn(&str, &str) -> bool) -> Result<Option<Instant>, Error> {
+        match self.leaders.next_due(may_be_late).await {
+            Ok(due) => Ok(due.map(tokio::time::Instant::into_std)),
+            Err(_) => Err(Error::unavailable("this node cannot read its files")),
+        }
+    }
+
+    /// For a unit test: whether a commit, a message, a transaction or a batch of events is under way on this node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        self.leaders.is_busy()
+    }
+
+    /// For a unit test: how much [work](Caller::begin_work) has not ended.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn work_count(&self) -> usize {
+        self.node.client.work.count()
     }
 
     /// The shards that have permanently lost their quorum. A voter is lost if its node was removed from the ring, or answers

@@ -147,6 +147,14 @@ impl Settings {
         self
     }
 
+    /// For a unit test, which must not write to the archive of production.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_archive(mut self) -> Self {
+        self.archive = None;
+        self
+    }
+
     /// Restores a store for reading only: it rejects changes, and runs no reminder, message, consumer or workflow. It counts only in
     /// a restore. The store keeps it, on whichever node it is opened, until an operator [makes it writable](crate::Host::make_writable).
     #[must_use]

@@ -25,11 +25,16 @@ mod random;
 mod rules;
 mod seeds;
 #[cfg(feature = "world")]
+mod solo;
+#[cfg(feature = "world")]
 mod world;
 
 pub use random::Random;
 pub use rules::{Rules, disable_rule};
 pub use seeds::{Failure, Runs, Seeds};
+#[cfg(feature = "world")]
+#[doc(hidden)]
+pub use solo::Solo;
 #[cfg(feature = "world")]
 pub use world::{
     Boot, Crashed, Damage, Error, Fault, Faults, Machine, Member, MeshNode, Nodes, Place, Report, Result,

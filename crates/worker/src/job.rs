@@ -57,6 +57,7 @@ struct StopOnDrop<'a>(&'a Attempt);
 
 impl Job<'_> {
     pub(crate) async fn run(self) {
+        let _keeps_a_unit_test_from_skipping = self.link().store().begin_work();
         // A trial lasts until its outcome is committed.
         let mut seat = None;
         let outcome = match self.begin(&mut seat).await {

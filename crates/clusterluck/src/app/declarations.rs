@@ -72,6 +72,12 @@ impl Declarations {
         self.extensions.push(Extension { owner, label, extend: Box::new(extend) });
     }
 
+    /// The names of all declarations of one sort, such as `task`.
+    #[cfg(all(feature = "sim", feature = "workflow"))]
+    pub(super) fn names(&self, sort: &str) -> Vec<&'static str> {
+        self.items.iter().filter(|item| item.label.0 == sort).map(|item| item.label.1).collect()
+    }
+
     /// The error names the first mistake.
     pub(super) fn check(self) -> Result<Vec<Declaration>, StartError> {
         let declarations = self.assemble().map_err(|reason| StartError::Declaration { reason })?;

@@ -34,6 +34,8 @@ mod declarations;
 mod deploy_check;
 mod node;
 pub mod prelude;
+#[cfg(feature = "sim")]
+mod testing;
 #[cfg(feature = "workflow")]
 mod workflows;
 
@@ -51,6 +53,8 @@ use self::declarations::Declarations;
 #[cfg(feature = "workflow")]
 pub use self::deploy_check::CheckError;
 pub use self::node::Node;
+#[cfg(feature = "sim")]
+pub use self::testing::{Test, TestBuilder, TestError};
 use crate::builder::Builder;
 use crate::features::durable::{FOUNDER_VARIABLE, founder_variable, overriding};
 use crate::start_error::StartError;

@@ -53,3 +53,5 @@ mod table_faults;
 #[cfg(feature = "table")]
 mod tables;
 mod traces;
+#[cfg(all(feature = "sim", feature = "workflow"))]
+mod unit_tests;

@@ -32,6 +32,10 @@ impl InFlight {
         Work(Arc::clone(self))
     }
 
+    pub(crate) fn count(&self) -> usize {
+        locked(&self.state).count
+    }
+
     pub(crate) async fn stopping(&self) {
         let has_begun_to_stop = self.has_begun_to_stop.notified();
         if !locked(&self.state).is_stopping {

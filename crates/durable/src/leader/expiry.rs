@@ -136,6 +136,6 @@ fn judge(leader: &Leader, state: &State, cached: &Cached<'_>, row: &[u8]) -> Res
 }
 
 const PAGE_ROWS: Limit = Limit::new("rows of a page of expired rows", 256, 1);
-const EXPIRY_PERIOD: Limit = Limit::new("ms between expiries", 10_000, 250);
+pub(super) const EXPIRY_PERIOD: Limit = Limit::new("ms between expiries", 10_000, 250);
 const TIME_SAVED_EVERY: Limit = Limit::new("ms between saves of shard time", 600_000, 1_000);
 const RECHECK_MS_MAX: u64 = 3_600_000;

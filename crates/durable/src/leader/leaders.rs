@@ -7,7 +7,7 @@ use std::time::Duration;
 use shards::{Application, Broken, Leadership, Serving, ShardId, Splitting};
 use tokio::time::Instant;
 
-use super::Leader;
+use super::{Leader, outlook};
 use crate::catalog;
 use crate::node::Node;
 use crate::reminders::{crashes, overdue};
@@ -46,6 +46,23 @@ impl Leaders {
             }
         }
         Ok(items)
+    }
+
+    /// An election counts too.
+    pub(crate) fn is_busy(&self) -> bool {
+        let leaders = self.all();
+        leaders.is_empty() || leaders.iter().any(|leader| outlook::is_busy(leader))
+    }
+
+    pub(crate) async fn next_due(
+        &self,
+        may_be_late: fn(&str, &str) -> bool,
+    ) -> Result<Option<Instant>, Broken> {
+        let mut times = Vec::from_iter(self.is_busy().then(Instant::now));
+        for leader in self.all() {
+            times.extend(outlook::next_due(&leader, may_be_late).await?);
+        }
+        Ok(times.into_iter().min())
     }
 
     pub(crate) fn report(&self, status: &mut Status) {

@@ -9,6 +9,7 @@ mod expiry;
 mod leaders;
 pub(crate) mod mailbox;
 mod operations;
+mod outlook;
 mod queries;
 pub(crate) mod reads;
 mod rows;

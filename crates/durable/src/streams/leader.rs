@@ -75,6 +75,11 @@ impl Streams {
         self.0.get(name).map(|live| &live.head)
     }
 
+    /// Whether a consumer has events to handle, and is not stalled.
+    pub(crate) fn is_consuming(&self) -> bool {
+        self.0.values().flat_map(|live| live.waiting.values()).any(|(since, _)| since.elapsed() < STALLED)
+    }
+
     /// Those with events, and those that this node has declared.
     pub(crate) fn infos(&self, leader: &Leader) -> Vec<StreamInfo> {
         let declared = leader.node.watch_streams().borrow().clone();

@@ -43,6 +43,10 @@ pub(crate) struct Running {
 }
 
 impl Running {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.attempts.is_empty() && self.requests.is_empty()
+    }
+
     pub(crate) fn contains(&self, attempt: u64) -> bool {
         self.attempts.contains(&attempt)
     }

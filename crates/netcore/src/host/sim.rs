@@ -1,5 +1,7 @@
 //! How a simulator stands in for the machine, on its own thread.
 
+pub mod guard;
+
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};

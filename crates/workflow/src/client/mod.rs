@@ -7,6 +7,7 @@ mod operating;
 mod pages;
 pub(crate) mod queue;
 pub(crate) mod selection;
+pub mod testing;
 pub(crate) mod updates;
 pub(crate) mod views;
 pub mod worker;
@@ -22,9 +23,10 @@ use durable::{
 };
 use genserver::cbor::Form;
 use genserver::{Cx, GenServer, HandleCall, Request, Wire};
-use netkernel::BoxFuture;
+use netkernel::{BoxFuture, host};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use crate::client::kind::Kind;
 use crate::client::updates::Updates;
@@ -161,6 +163,10 @@ impl<I, O> Run<I, O> {
     /// # Errors
     ///
     /// [`Error::Failed`] if it has no result, or [`Error::NotFound`]. [`Error::Store`] after a minute without a leader.
+    ///
+    /// # Panics
+    ///
+    /// Only in a unit test of `App::test`: if the run is paused, or has no result after five simulated minutes.
     pub async fn result(&self) -> Result<O, Error>
     where
         O: DeserializeOwned,
@@ -177,7 +183,9 @@ impl<I, O> Run<I, O> {
 
     /// With an input it starts the run first.
     pub(crate) async fn outcome(&self, mut input: Option<Forms>) -> Result<Recorded, Error> {
+        let mut waited = Duration::ZERO;
         loop {
+            let simulated_since = host::has_simulated_clock().then(Instant::now);
             let call = match &input {
                 Some(input) => input.call(&self.address(), |input| Await(Some(Start::new(input, None)))),
                 None => self.address().call(Await(None)),
@@ -188,6 +196,9 @@ impl<I, O> Run<I, O> {
                 Ok(Ok(None)) | Err(durable::Error::NoReply) => input = None,
                 Err(durable::Error::Unknown { .. }) => {}
                 Err(error) => return Err(error.into()),
+            }
+            if let Some(since) = simulated_since {
+                Box::pin(self.fail_stuck_test(since.elapsed(), &mut waited)).await;
             }
         }
     }

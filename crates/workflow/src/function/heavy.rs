@@ -1,5 +1,6 @@
 //! Steps whose code runs outside the function: on a thread, or on a worker.
 
+use std::any::type_name;
 use std::sync::Arc;
 
 use genserver::cbor::Form;
@@ -8,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Workflow;
+use crate::execution::attempt::{Work, attempt};
 use crate::execution::blocking::{self, BlockingStep};
 use crate::execution::perform::{Options, perform};
 use crate::execution::report::Report;
@@ -82,15 +84,17 @@ impl Workflow {
         O: DeserializeOwned + 'a,
     {
         let name = name.into();
+        let task_name = task.name();
         let queue = task.queue();
-        let target = Target::input(Some(task.name()), input);
+        let target = Target::input(Some(task_name), input);
         let input = Payload::read_back(input, Form::Readable, self.execution.definition.store.system());
         let start = move |options, chosen: Option<Result<Target, Error>>| -> BoxFuture<'a, _> {
             Box::pin(async move {
                 let context = || format!("the input of `{name}` cannot be recorded");
                 let target = Some(self.or_pause(chosen.unwrap_or(target), context).await);
                 let begin = Begin { target, ..Begin::new(name.clone(), Sort::Step) };
-                let recorded = self.perform_task(begin, queue, options, input).await;
+                let mocked = self.mocked(&begin, type_name::<O>(), Some(task_name));
+                let recorded = self.perform_task(begin, queue, options, input, mocked).await;
                 self.read(&name, recorded).await
             })
         };
@@ -103,6 +107,7 @@ impl Workflow {
         queue: String,
         mut options: Options,
         input: Result<Payload, Error>,
+        mocked: Option<Work<'_>>,
     ) -> Recorded {
         let execution = &*self.execution;
         if !std::mem::replace(&mut options.place.queue, queue).is_empty() {
@@ -114,6 +119,12 @@ impl Workflow {
         }
         let retry = execution.retry_policy(options.retry).stored();
         let timeout = options.timeout.unwrap_or(execution.definition.step_timeout);
+        // An input that cannot be sent fails a mocked task too.
+        if let Some(work) = mocked.filter(|_| input.is_ok()) {
+            // Only a worker gets a ticket of that queue.
+            options.place.queue.clear();
+            return Box::pin(attempt(&self.execution, begin, (options, timeout), (work, None))).await;
+        }
         let act = |id: &Id, pending: Pending| {
             let report = match input.clone() {
                 Ok(input) => {

@@ -1,6 +1,7 @@
 //! The operations of a workflow function.
 
 mod heavy;
+pub(crate) mod mocks;
 pub(crate) mod operation;
 mod other_runs;
 mod pairing;

@@ -45,7 +45,11 @@ impl Workflow {
                     );
                 }
                 let timeout = options.timeout.unwrap_or(timeout);
-                let recorded = attempt(&self.execution, begin, (options, timeout), work(timeout)).await;
+                let work = match self.mocked(&begin, type_name::<T>(), None) {
+                    Some(mocked) => (mocked, None),
+                    None => work(timeout),
+                };
+                let recorded = attempt(&self.execution, begin, (options, timeout), work).await;
                 self.read(&name, recorded).await.map(convert)
             })
         };

@@ -22,7 +22,7 @@ pub use self::limits::{Limits, Rate};
 pub(crate) use self::listener::Listener;
 pub use self::roster::{TaskSummary, WorkerSummary};
 pub(crate) use self::server::retired::Retired;
-pub(crate) use self::server::{QueueServer, kind};
+pub(crate) use self::server::{AUDIT, QueueServer, kind};
 use crate::format::error::Error;
 use crate::format::payload::Payload;
 use crate::format::ticket::Ticket;

@@ -456,7 +456,7 @@ impl HandleCast<Alarm> for QueueServer {
 
 const DUE: &str = "due";
 const LOST: &str = "lost";
-const AUDIT: &str = "audit";
+pub(crate) const AUDIT: &str = "audit";
 const AUDIT_PAUSE: Duration = Duration::from_secs(300);
 const AUDIT_PAGE_PAUSE: Duration = Duration::from_millis(100);
 /// The most grants or tenants of one handler.
