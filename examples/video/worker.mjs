@@ -36,13 +36,18 @@ export async function serve({ url, headers, slots }, work) {
     const timer = setTimeout(() => stop.abort(new Error("it timed out")), task.timeout_ms);
     let number = 0;
     let emitted = Promise.resolve();
-    const emit = (value) => (emitted = emitted.then(() => post("emit", { token, number: number++, value })));
+    function emit(value = null) {
+      emitted = emitted.then(() => post("emit", { token, number: number++, value }));
+      emitted.catch(() => {}); // It fails the task below, even if `work` does not await it.
+      return emitted;
+    }
     try {
       const result = await work(input, { ...task, signal: stop.signal, emit });
       await emitted;
       await post("finish", { token, result: result ?? null });
     } catch (error) {
-      await post("finish", { token, error: String(error).slice(0, 1000).toWellFormed(), permanent: Boolean(error?.permanent) });
+      const text = String(error).slice(0, 1000).toWellFormed();
+      await post("finish", { token, error: text, permanent: Boolean(error?.permanent) }).catch(console.error);
     }
     clearTimeout(timer);
     running.delete(token);

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from video_site import ROOT, Site
+from test_video import Tenant
+from video_site import ENCODERS, ROOT, Site
 
 TOOLS = ROOT / "target/tools/openapi/bin"
 
@@ -32,6 +33,12 @@ def api(cookie_file: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     with contextlib.ExitStack() as stack:
         site = Site(tmp_path_factory.mktemp("openapi"), cookie_file, stack)
         site.start_nodes()
+        site.start(ENCODERS[0])
+        site.start("fetcher")
+        tenant = Tenant(site, "fuzz")
+        tenant.upload("published")
+        tenant.publish_all()
+        tenant.upload("waiting")
         yield f"http://{site.http['ash']}/api"
 
 
@@ -41,9 +48,15 @@ def test_a_generated_client_works(api: str, tmp_path: Path) -> None:
     subprocess.run([TOOLS / "python", "-c", PROGRAM, api], cwd=tmp_path, check=True)
 
 
-def test_schemathesis_finds_no_server_error_and_no_reply_beside_its_schema(api: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("key", [None, "fuzz/published", "fuzz/waiting"])
+def test_schemathesis_finds_no_server_error_and_no_reply_beside_its_schema(
+    api: str, tmp_path: Path, key: str | None
+) -> None:
     checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
     words = f"run {api}/openapi.json --url {api} --checks {checks} --seed 1 --max-examples 50".split()
     # It waits for the end of each response, and a log has none.
     words += ["--exclude-operation-id", "projects_follow_comments", "--header", "Authorization: Bearer admin"]
+    if key is not None:
+        (tmp_path / "schemathesis.toml").write_text(f'[parameters]\n"path.key" = "{key}"\n"query.wait" = 0\n')
+        words += ["--include-path-regex", "workflows", "--exclude-operation-id", "uploads_progress"]
     subprocess.run([TOOLS / "schemathesis", *words], cwd=tmp_path, env={}, check=True)

@@ -7,7 +7,7 @@ use axum::extract::OriginalUri;
 use genserver::schema::SchemaOf;
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::api::{Action, Api};
 use crate::endpoint::{Endpoint, KEY_BYTES_MAX};
@@ -66,6 +66,7 @@ fn document(api: &Api) -> Value {
             .into_iter()
             .map(|(name, schema)| (format!("{INPUT_PREFIX}{name}"), schema)),
     );
+    name_variants(&mut definitions);
     let (title, version) = &api.title;
     let mut document = json!({
         "openapi": "3.1.0",
@@ -94,6 +95,28 @@ fn describe(endpoint: &Endpoint, schemas: &mut Schemas, ids: &mut BTreeSet<Strin
     operation.json["operationId"] = id.into();
     operation.json["parameters"] = operation.parameters.into();
     operation.json
+}
+
+/// Gives each variant with data a schema of its own, such as `Verdict.Published`. Some generators of clients cannot name it otherwise.
+fn name_variants(definitions: &mut Map<String, Value>) {
+    let mut named = Map::new();
+    for (name, schema) in definitions.iter_mut() {
+        for variant in schema.get_mut("oneOf").and_then(Value::as_array_mut).into_iter().flatten() {
+            let Some(fields) = variant["properties"].as_object() else { continue };
+            let tag = fields
+                .values()
+                .find_map(|field| field["const"].as_str())
+                .or(fields.keys().next().map(String::as_str));
+            let mut name = format!("{name}.{}", tag.unwrap_or_default())
+                .replace(|letter: char| !letter.is_ascii_alphanumeric() && letter != '.', "_");
+            while named.contains_key(&name) {
+                name.push('2');
+            }
+            let reference = json!({"$ref": format!("#/components/schemas/{name}")});
+            named.insert(name, std::mem::replace(variant, reference));
+        }
+    }
+    definitions.extend(named);
 }
 
 fn resolve_inputs(json: &mut Value) {

@@ -109,7 +109,8 @@ pub use queue::{
 };
 #[doc(hidden)]
 pub use server::survey::disagreements;
-pub use server::{PAUSED_REMINDER, UNINDEXED_PREFIX, WARNING_INDEX};
+pub use server::views::UNINDEXED_PREFIX;
+pub use server::{PAUSED_REMINDER, WARNING_INDEX};
 
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}

@@ -4,6 +4,8 @@ mod encoder;
 mod http;
 mod project;
 mod tenant;
+#[cfg(test)]
+mod tests;
 mod upload;
 
 use std::io::IsTerminal;

@@ -72,6 +72,7 @@ pub(crate) async fn upload(wf: Workflow, upload: Upload) -> Result<Verdict, Fail
     let tenant = wf.get(TENANTS).key(&video.tenant);
     let fits = wf.call("reserve", tenant.reserve(video.minutes)).await?;
     if !fits {
+        show(&wf, &video, "over quota");
         return Ok(Verdict::OverQuota);
     }
     let saga = wf.saga();
@@ -89,12 +90,14 @@ async fn process(wf: &Workflow, video: &Video) -> Result<Verdict, Failure> {
     show(wf, video, "review");
     let approval = wf.timeout("review deadline", 72 * HOUR, wf.receive(APPROVAL)).await;
 
-    match approval {
-        Ok(true) => Ok(Verdict::Published { encoded, transcript }),
-        Ok(false) => Ok(Verdict::Rejected),
-        Err(failure) if failure.is_timeout() => Ok(Verdict::Expired),
-        Err(failure) => Err(failure),
-    }
+    let (stage, verdict) = match approval {
+        Ok(true) => ("published", Verdict::Published { encoded, transcript }),
+        Ok(false) => ("rejected", Verdict::Rejected),
+        Err(failure) if failure.is_timeout() => ("expired", Verdict::Expired),
+        Err(failure) => return Err(failure),
+    };
+    show(wf, video, stage);
+    Ok(verdict)
 }
 
 /// The tenant comes from the key, because only that is authorized. The workers make paths of both names.

@@ -22,7 +22,7 @@ use self::token::Token;
 use crate::api::{Action, Api};
 use crate::endpoint::{Answer, Endpoint};
 use crate::openapi::Operation;
-use crate::problem::{Executed, Problem};
+use crate::problem::{Cause, Executed, Problem};
 use crate::request::Request;
 use crate::runs::checked;
 use crate::schemas::Described;
@@ -127,15 +127,25 @@ async fn finish(kind: Arc<Kind>, request: Request) -> Answer {
     let Addressed { token } = serde_json::from_str(&request.body).map_err(Problem::invalid_value)?;
     let Token { offer, assignment, .. } = Token::parse(&token, kind.name)?;
     let link = kind.link("");
-    let (outcome, answer) = match outcome(&kind, &request.body) {
-        Ok(outcome) => (outcome, Ok(StatusCode::NO_CONTENT.into_response())),
+    let (outcome, invalid) = match outcome(&kind, &request.body) {
+        Ok(outcome) => (outcome, None),
         Err(problem) => (
             Err(Failure::new(format_args!("it has run, but its report is invalid: {}", problem.detail))),
-            Err(Problem { executed: Executed::Yes, ..problem }),
+            Some(problem),
         ),
     };
-    link.finish(&offer, Some(&(assignment, outcome.and_then(|result| link.encode_result(&result))))).await?;
-    answer
+    let is_success = outcome.is_ok();
+    let outcome = outcome.and_then(|result| link.encode_result(&result));
+    let unusable = outcome
+        .as_ref()
+        .err()
+        .filter(|_| is_success)
+        .map(|failure| Problem::new(Cause::TooLarge, failure.message()));
+    link.finish(&offer, Some(&(assignment, outcome))).await?;
+    match invalid.or(unusable) {
+        Some(problem) => Err(Problem { executed: Executed::Yes, ..problem }),
+        None => Ok(StatusCode::NO_CONTENT.into_response()),
+    }
 }
 
 fn outcome(kind: &Kind, body: &str) -> Result<Result<Value, Failure>, Problem> {

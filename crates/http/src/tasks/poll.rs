@@ -1,6 +1,7 @@
 //! A worker's poll. It is the heartbeat, begins the tasks that the queue offers, and names those that must stop.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use workflow::__worker::{
     Assignment, Demand, Link, Load, News, Offer, POLL_PERIOD, Permission, SLOTS_MAX, STOPS_WITHIN, Update,
     WorkerPhase,
@@ -108,12 +109,14 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Returns as soon as a task has begun, and otherwise when the next heartbeat is due.
+    /// Returns as soon as a task has begun or must stop, and otherwise when the next heartbeat is due.
     async fn poll(&self, request: &Request, polled: &mut Polled<'a>) -> Result<(), Problem> {
-        let mut due = std::pin::pin!(request.end_after(POLL_PERIOD));
+        let began = Instant::now();
         let mut pushed = self.listen().await;
         let News { mut offers, doubted } = self.link.poll(self.load()).await?;
         polled.stop = self.review(&doubted).await;
+        let wait = if polled.stop.is_empty() { POLL_PERIOD } else { STOP_PAUSE };
+        let mut due = pin!(request.end_after(wait.saturating_sub(began.elapsed())));
         loop {
             offers.retain(|offer| !self.running.contains_key(&offer.ticket()));
             // Tasks that wait for their trials or their runs must not always fill the answer.
@@ -128,11 +131,16 @@ impl<'a> Session<'a> {
             if !polled.tasks.is_empty() || self.load().phase == WorkerPhase::Stopped {
                 return Ok(());
             }
-            offers = host::select! {
+            let news = host::select! {
                 biased;
                 () = &mut due => return Ok(()),
-                Some(news) = pushed.recv() => news.offers,
+                Some(news) = pushed.recv() => news,
             };
+            if !news.doubted.is_empty() {
+                polled.stop = self.review(&[doubted, news.doubted].concat()).await;
+                return Ok(());
+            }
+            offers = news.offers;
         }
     }
 
@@ -301,6 +309,8 @@ fn with_all(properties: &serde_json::Value) -> serde_json::Value {
 const TASKS_MAX: usize = 32;
 /// One run without a leader must not cost the worker its heartbeat.
 const RUN_WITHIN: Duration = Duration::from_secs(2);
+/// A worker whose task is slow to stop must not poll without a pause.
+const STOP_PAUSE: Duration = Duration::from_millis(250);
 const LISTEN_ATTEMPTS: usize = 5;
 /// 24 days. A timer of JavaScript fires at once if it is longer.
 const TIMEOUT_MS_MAX: u128 = i32::MAX as u128;

@@ -131,3 +131,19 @@ fn after_two_deaths_tasks_take_turns_and_only_the_last_is_held_back() {
         }
     });
 }
+
+#[test]
+fn a_cancellation_ends_the_poll_that_is_open() {
+    on_node(async |node, http| {
+        let run = node.get(JOBS).key("a");
+        run.start(&1).await.unwrap();
+        let mut worker = Worker::start(&http).await;
+        worker.poll_for(1).await;
+        let cancel = async {
+            pass(1).await;
+            run.cancel().await.unwrap();
+        };
+        let (polled, ()) = tokio::join!(worker.poll(), cancel);
+        assert_eq!(polled["stop"], json!(worker.running));
+    });
+}

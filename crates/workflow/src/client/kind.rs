@@ -205,7 +205,7 @@ where
         self
     }
 
-    /// Names this build in journals, with up to 40 bytes such as a commit. **It must change whenever the function's behaviour may.**
+    /// Names this build in journals, with up to 40 bytes such as a commit. **It must change whenever the function or an index may.**
     ///
     /// By default it is a hash of the program's file. In a simulation it is then new at each start of a node. Set it if the function
     /// depends on settings, or comes from a library that is loaded.

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
-use std::time::SystemTime;
 
 use durable::names::{SortKey, declared_index};
 use durable::{Caller, Query};
@@ -13,7 +12,6 @@ use serde::de::DeserializeOwned;
 
 use crate::client::Workflows;
 use crate::format::error::Error;
-use crate::format::journal::time;
 use crate::format::summary::Status;
 use crate::server::views::{INDEX_PREFIX, UNINDEXED_PREFIX};
 
@@ -31,8 +29,8 @@ pub struct Viewed<V> {
     pub key: String,
     /// Its status.
     pub status: Status,
-    /// When it was started.
-    pub started: SystemTime,
+    /// When it was started, in milliseconds since 1970.
+    pub started_ms: u64,
     /// The latest view that its function has set.
     pub view: V,
 }
@@ -71,7 +69,7 @@ impl<V: DeserializeOwned> Views<V> {
         };
         let Some(view) = summary.view else { return Ok(None) };
         let view = view.decode_in(self.runs.store.system())?;
-        Ok(Some(Viewed { key, status: summary.status, started: time(summary.started_ms), view }))
+        Ok(Some(Viewed { key, status: summary.status, started_ms: summary.started_ms, view }))
     }
 }
 

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Workflow;
+use crate::execution::definition::IndexFunction;
 use crate::format::journal::time;
 use crate::format::payload::Payload;
 use crate::format::summary::{RunInfo, Status};
@@ -60,12 +61,13 @@ impl Workflow {
         }
         let began_ms =
             self.execution.lock().replay.history().entries().first().map_or(0, |input| input.began_ms);
-        let run = RunInfo { status: Status::Running, started: time(began_ms) };
-        match definition
-            .indexes
-            .iter()
-            .find(|(_, values)| values(&value, &run, definition.store.system()).is_none())
-        {
+        let takes_it = |values: &IndexFunction| {
+            Status::ALL.iter().filter(|status| **status != Status::Scheduled).all(|&status| {
+                values(&value, &RunInfo { status, started: time(began_ms) }, definition.store.system())
+                    .is_some()
+            })
+        };
+        match definition.indexes.iter().find(|(_, values)| !takes_it(values)) {
             Some((index, _)) => {
                 Err(format!("the index `{index}` has another type, panics, or has a value over its limit"))
             }

@@ -80,8 +80,6 @@ use crate::queue::Grant;
 pub const PAUSED_REMINDER: &str = "paused";
 /// The index behind [`Workflows::warnings`](crate::Workflows::warnings). A leader of release 0.1.3 lacks it.
 pub const WARNING_INDEX: &str = "warning";
-/// Before the name of a [view's index](crate::names::View::index), it names the index of the runs that are missing there.
-pub const UNINDEXED_PREFIX: &str = views::UNINDEXED_PREFIX;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Server {

@@ -61,4 +61,5 @@ pub(super) fn with_indexes(mut kind: Kind<Server>, definition: &Definition) -> K
 
 /// It keeps a program's names apart from those of the engine.
 pub(crate) const INDEX_PREFIX: &str = "view:";
-pub(crate) const UNINDEXED_PREFIX: &str = "unindexed:";
+/// Before the name of a [view's index](crate::names::View::index), it names the index of the runs that are missing there.
+pub const UNINDEXED_PREFIX: &str = "unindexed:";
