@@ -127,16 +127,17 @@ impl Client {
     }
 }
 
-struct Connection(BufReader<TcpStream>);
+/// A client of HTTP/1.1 that takes little CPU time from the servers.
+pub struct Connection(BufReader<TcpStream>);
 
 impl Connection {
-    async fn open(port: u16) -> Result<Self, Failure> {
+    pub async fn open(port: u16) -> Result<Self, Failure> {
         let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;
         Ok(Self(BufReader::new(stream)))
     }
 
-    async fn post(&mut self, path: &str, json: &str) -> Result<(), Failure> {
+    pub async fn post(&mut self, path: &str, json: &str) -> Result<(), Failure> {
         let kind = if json.is_empty() { "" } else { "Content-Type: application/json\r\n" };
         let request = format!(
             "POST {path} HTTP/1.1\r\nHost: localhost\r\n{kind}Content-Length: {}\r\n\r\n{json}",

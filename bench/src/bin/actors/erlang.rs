@@ -11,13 +11,24 @@ pub(crate) struct Erlang(Process);
 impl Erlang {
     /// Compiles the Erlang half and starts it. `None` where Erlang is not installed.
     pub(crate) fn start() -> Option<Self> {
+        Self::start_with(&["+S", "2:2"])
+    }
+
+    /// A node on the loopback interface with one scheduler, which starts a second one for each figure.
+    pub(crate) fn distributed() -> Option<Self> {
+        let name = format!("actors{}@127.0.0.1", std::process::id());
+        Self::start_with(&["+S", "1:1", "-name", &name, "-kernel", "inet_dist_use_interface", "{127,0,0,1}"])
+    }
+
+    fn start_with(flags: &[&str]) -> Option<Self> {
         let source = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/bin/actors/actors.erl");
         let folder = env::temp_dir().join(format!("bench-actors-{}", std::process::id()));
         std::fs::create_dir_all(&folder).expect("a folder for what Erlang compiles");
         let compiled = Command::new("erlc").arg("-o").arg(&folder).arg(source).status().ok()?;
         assert!(compiled.success(), "the Erlang half does not compile");
         let mut command = Command::new("erl");
-        command.args(["+S", "2:2", "-noshell", "-pa"]).arg(&folder).args(["-run", "actors", "main"]);
+        command.env("ERL_EPMD_ADDRESS", "127.0.0.1").args(flags);
+        command.args(["-noshell", "-pa"]).arg(&folder).args(["-run", "actors", "main"]);
         Process::spawn(&mut command).ok().map(Self)
     }
 
@@ -37,7 +48,7 @@ impl Erlang {
         self.ask("lives")
     }
 
-    fn ask(&mut self, what: &str) -> f64 {
+    pub(crate) fn ask(&mut self, what: &str) -> f64 {
         let figure = self.0.send(what).and_then(|()| self.0.line()).expect("Erlang runs");
         figure.trim().parse().expect("a figure")
     }

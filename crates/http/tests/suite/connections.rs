@@ -3,8 +3,11 @@
 use std::io;
 
 use axum::Router;
+use axum::body::Body;
 use axum::routing::get;
 use clusterluck::sim::SECOND;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use http_api::Serving;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
@@ -103,4 +106,24 @@ async fn a_drain_reports_the_requests_that_it_drops() {
     let slow = dialer.get("/slow").await;
     assert_eq!(serving.drain(3 * SECOND).await.unwrap_err().connections, 1);
     assert_eq!(rest(slow).await, (String::new(), 0));
+}
+
+#[test]
+fn unfinished_bodies_share_one_budget_until_they_time_out() {
+    on_node(async |_, http| {
+        let add = |body: Body| http.ask_with("POST /servers/accounts/ada/add", &[], body);
+        let small = || add(r#"{"amount": "1"}"#.into());
+        let unfinished = |_| {
+            let first = stream::iter([io::Result::Ok(vec![b' '; 1 << 20])]);
+            add(Body::from_stream(first.chain(stream::pending())))
+        };
+        let meanwhile = async {
+            pass(1).await;
+            small().await
+        };
+        let (slow, rejected) = tokio::join!(join_all((0..128).map(unfinished)), meanwhile);
+        assert!(slow.iter().all(|answer| answer.status == 408));
+        assert!(rejected.fails(503, "overloaded").headers.contains_key("retry-after"));
+        small().await.is(200, r#""1""#);
+    });
 }

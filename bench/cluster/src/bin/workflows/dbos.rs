@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use clusterluck_bench_cluster::load::Figures;
 use clusterluck_bench_cluster::postgres::Servers;
-use clusterluck_bench_cluster::{CALLERS, Failure};
+use clusterluck_bench_cluster::{CALLERS, Failure, peer_program};
 use testkit::Process;
 use tokio::task::block_in_place;
 
-use crate::{WARM_UP, peer_program};
+use crate::WARM_UP;
 
 /// The sizes of its connection pool. It may be fastest with fewer connections than callers.
 pub const POOLS: [usize; 2] = [16, CALLERS];

@@ -23,7 +23,6 @@
 mod dbos;
 mod operating;
 mod rates;
-mod restate;
 mod store;
 mod waiting;
 
@@ -31,10 +30,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clusterluck_bench_cluster::load::{self, Figures};
-use clusterluck_bench_cluster::{CALLERS, Failure, nodes};
+use clusterluck_bench_cluster::restate::{self, Restate};
+use clusterluck_bench_cluster::{CALLERS, Failure, WARM_UP, nodes};
 
 use crate::dbos::Dbos;
-use crate::restate::Restate;
 use crate::waiting::FEW_SLEEPERS;
 
 /// The command line.
@@ -170,7 +169,7 @@ async fn queue_beside_dbos(options: &Options) -> Result<(), Failure> {
 async fn measure_restate(options: &Options) -> Result<Figures, Failure> {
     let mut clusters = Vec::new();
     for partitions in restate::partitions() {
-        let (restate, mut rounds) = (Restate::start(partitions).await?, Vec::new());
+        let (restate, mut rounds) = (Restate::start(partitions, restate::new_run).await?, Vec::new());
         for _ in 0..options.rounds {
             rounds.push(restate.round(CALLERS, options.round).await?);
         }
@@ -196,12 +195,6 @@ fn fastest(figures: impl IntoIterator<Item = Figures>) -> Figures {
     figures.into_iter().max_by(|a, b| a.per_second.total_cmp(&b.per_second)).expect("each peer has a row")
 }
 
-/// A program of `bench/workflow_peers`, which is built into the folder of this one.
-fn peer_program(name: &str) -> Result<PathBuf, Failure> {
-    let program = std::env::current_exe()?.with_file_name(name);
-    if program.is_file() { Ok(program) } else { Err(format!("`{name}` is missing ({BUILD})").into()) }
-}
-
 const ROWS: [&str; 13] = [
     "runs",
     "restate",
@@ -219,7 +212,3 @@ const ROWS: [&str; 13] = [
 ];
 /// Many times as long as a peer's run, so that the callers' start and end count little.
 const ROUND: Duration = Duration::from_secs(3);
-/// The load before the first round, which opens connections and fills caches.
-const WARM_UP: Duration = Duration::from_secs(2);
-const BUILD: &str =
-    "cargo build --release --manifest-path bench/workflow_peers/Cargo.toml --target-dir bench/cluster/target";
