@@ -23,6 +23,7 @@ mod node;
 mod notebook;
 mod one_seed;
 mod past;
+mod register_writers;
 mod registers;
 mod reminders;
 mod rounding;

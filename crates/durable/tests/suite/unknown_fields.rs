@@ -263,12 +263,12 @@ fn a_write_over_a_very_deep_value_erases_no_field() {
 }
 
 #[test]
-fn a_node_with_another_type_rejects_a_flattened_value_that_lacks_a_field() {
+fn a_node_that_declares_another_type_merges_with_that_of_the_handler() {
     let test = |store: Store| async move {
         set(&store, new(1_u8)).await?;
         store.kind::<Office>("offices").key("a").set_flat_plan(2).await?;
         sleep(SECOND).await;
-        assert_eq!(get::<New<u8>>(&store).await, new(1));
+        assert_eq!(get::<New<u8>>(&store).await, new(2));
         Ok(())
     };
     with_declared::<New<u8>, _>(test);
