@@ -11,6 +11,7 @@ from test_video import Tenant
 from video_site import ENCODERS, ROOT, Site
 
 TOOLS = ROOT / "target/tools/openapi/bin"
+MODULES = ROOT / "target/tools/typescript/node_modules"
 
 PROGRAM = """
 import sys
@@ -46,6 +47,27 @@ def test_a_generated_client_works(api: str, tmp_path: Path) -> None:
     generate = f"generate --url {api}/openapi.json --meta none --output-path video --fail-on-warning".split()
     subprocess.run([TOOLS / "openapi-python-client", *generate], cwd=tmp_path, env={"PATH": TOOLS}, check=True)
     subprocess.run([TOOLS / "python", "-c", PROGRAM, api], cwd=tmp_path, check=True)
+
+
+def test_the_guides_typescript_compiles_and_runs(api: str, tmp_path: Path) -> None:
+    program = (ROOT / "docs/pages/http.md").read_text().split("```ts\n")[1].split("```")[0]
+    program = program.replace('"http://localhost:8000/api"', f'"{api}", headers: {{ Authorization: "Bearer acme" }}')
+    (tmp_path / "node_modules").symlink_to(MODULES)
+    (tmp_path / "package.json").write_text('{"type": "module"}')
+    generate = [MODULES / ".bin/openapi-typescript", f"{api}/openapi.json", "-o", "api.d.ts"]
+    subprocess.run(generate, cwd=tmp_path, check=True)
+
+    def errors(source: str) -> str:
+        (tmp_path / "main.ts").write_text(source)
+        words = [MODULES / ".bin/tsc", "--strict", "--module", "nodenext", "main.ts"]
+        return subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
+
+    # This service's method has one more argument than the guide's.
+    assert "'second' is missing" in errors(program)
+    assert errors(program.replace("{ text:", "{ second: 3, text:")) == ""
+    # node.js 18 has no global `crypto` in a file.
+    run = ["node", "--input-type=module", "--eval", (tmp_path / "main.js").read_text()]
+    assert subprocess.check_output(run, cwd=tmp_path, text=True) == "0\n"
 
 
 @pytest.mark.parametrize("key", [None, "fuzz/published", "fuzz/waiting"])
