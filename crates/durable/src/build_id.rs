@@ -4,7 +4,7 @@ use std::any::TypeId;
 use std::fs::File;
 use std::hash::Hash;
 use std::io::Read;
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 use netkernel::host;
 use xxhash_rust::xxh3::Xxh3;
@@ -19,12 +19,15 @@ pub fn build_of_program() -> Option<String> {
     Some(format!("{:012x}", hash? >> 16))
 }
 
-/// Tells a type from all others, also from itself in another build. `None` until [`build_of_program`] has read the program's file.
-pub(crate) fn build_of_type<T: 'static>() -> Option<u64> {
-    let program = if host::has_simulated_clock() { 0 } else { (*EXECUTABLE.get()?)? };
+/// Tells a type from all others, also from itself in another build. It reads the program's file, unless [`build_of_program`] has.
+/// If that is unreadable, each process counts as another build.
+pub(crate) fn build_of_type<T: 'static>() -> u64 {
+    static PROGRAM: LazyLock<u64> =
+        LazyLock::new(|| EXECUTABLE.get_or_init(hash_of_executable).unwrap_or_else(host::random));
+    let program = if host::has_simulated_clock() { 0 } else { *PROGRAM };
     let mut hash = Xxh3::new();
     (program, TypeId::of::<T>()).hash(&mut hash);
-    Some(hash.digest())
+    hash.digest()
 }
 
 fn hash_of_executable() -> Option<u64> {

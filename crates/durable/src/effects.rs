@@ -286,7 +286,12 @@ impl<S: GenServer> DurableCx<S> for Cx<S> {
     }
 
     fn set_register_with<T: Wire>(&mut self, registers: &str, key: &str, value: &T, classes: Option<String>) {
-        let put = Put::of(self.system(), value).and_then(|put| put.with_classes(classes));
+        let effects = Effects::of(self);
+        if let Some(leader) = effects.leader.upgrade() {
+            leader.node.add_writer_type::<T>();
+        }
+        let sender = effects.key.clone();
+        let put = Put::of(self.system(), value, sender).and_then(|put| put.with_classes(classes));
         Effects::of(self).push(put.map_err(Error::rolled_back).and_then(|put| {
             let message = registers::message(registers, key, &put)?;
             Ok(Effect::Send(

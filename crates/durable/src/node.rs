@@ -1,10 +1,11 @@
 //! What the leaders on one node share: the kinds and streams, the counters, and the queue of messages to groups.
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use genserver::{System, Tagged};
+use genserver::{System, Tagged, Wire};
 use groups::Groups;
 use keyed::Key;
 use netkernel::Net;
@@ -39,6 +40,8 @@ pub(crate) struct Node {
     registers: Arc<dyn AnyKind>,
     /// The types of the declared registers' values, by the registers' name.
     register_types: std::sync::Mutex<BTreeMap<&'static str, ValueType>>,
+    /// The types to which this node's handlers have set registers since it has started.
+    writer_types: std::sync::Mutex<BTreeMap<TypeId, ValueType>>,
     groups: Groups,
     /// Its task starts with the first publication. When it is full, publications are dropped and counted.
     publications: OnceLock<mpsc::Sender<Publication>>,
@@ -62,6 +65,7 @@ impl Node {
             streams: watch::Sender::new(Streams::new()),
             registers: Arc::new(Kind::new(|_| Register::default())),
             register_types: std::sync::Mutex::default(),
+            writer_types: std::sync::Mutex::default(),
             groups,
             publications: OnceLock::new(),
         }
@@ -72,8 +76,8 @@ impl Node {
             return Err(SpawnError::Name { kind: kind.to_owned() });
         }
         SpawnError::check_names(how.indexes())?;
-        // The program's file is read now, and not while the node serves a report.
-        drop(how.options().build());
+        // The program's file is read now, and not while the node serves a report or a turn.
+        drop(crate::build_of_program());
         for index in how.indexes() {
             if let Some(fingerprint) = how.fingerprint(index) {
                 locked(&self.client.indexes)
@@ -138,6 +142,17 @@ impl Node {
 
     pub(crate) fn register_type(&self, name: &str) -> Option<ValueType> {
         locked(&self.register_types).get(name).copied()
+    }
+
+    pub(crate) fn add_writer_type<T: Wire>(&self) {
+        locked(&self.writer_types).entry(TypeId::of::<T>()).or_insert_with(ValueType::of::<T>);
+    }
+
+    /// The type with this [`build`](ValueType::build), if it is declared or a handler has used it.
+    pub(crate) fn writer_type(&self, build: u64) -> Option<ValueType> {
+        let is_it = |of: &ValueType| of.build() == build;
+        let declared = locked(&self.register_types).values().copied().find(is_it);
+        declared.or_else(|| locked(&self.writer_types).values().copied().find(is_it))
     }
 
     /// Compares the type that a sender has declared for a key, if any, with this node's.

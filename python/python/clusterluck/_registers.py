@@ -82,23 +82,21 @@ class Write:
         self.text = _values.dump_as(value, of)
         self.classes: str | None = None
         """Without them the stored value is replaced whole."""
-        if version == ABSENT or next(_classes.outermost(value), None) is None:
+        if next(_classes.outermost(value), None) is None:
             return
-        read = _reads.get(to)
+        read = None if version == ABSENT else _reads.get(to)
         if read is not None and (read.value is value or (of is not Any and (read.of, read.version) == (of, version))):
             if read.unknown:
                 self.text = read.unknown.restore(value)
-            if read.version != version:
-                self.classes = _outline.describe(read.of, read.version, read.unknown.names())
+            self.classes = _outline.describe(value, read.of, read.version, read.unknown.names())
             return
         if of is Any:
             of = _known_type(to[0], value, read)
-        if of is not Any:
-            self.classes = _outline.describe(of)
+        self.classes = _outline.describe(value, of)
 
 
 def _known_type(name: str, value: object, read: _Read | None) -> Any:
-    """The type for a write that has none. Its class would not do, because it may replace an object of another one."""
+    """The type for a write that has none. With `Any` the register compares the names of classes."""
     if read is not None and read.unknown and _fits(value, read.of):
         return read.of
     types = [of for of in _declared.get(name, ()) if _fits(value, of)]

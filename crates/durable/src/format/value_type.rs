@@ -12,7 +12,7 @@ use crate::format::registers::{Put, Register};
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ValueType {
     pub(crate) tag: &'static str,
-    build: fn() -> Option<u64>,
+    build: fn() -> u64,
     merge: fn(&System, &Register, &Put) -> Result<Option<Bytes>, String>,
     rewrite: fn(&[u8]) -> Option<Bytes>,
 }
@@ -23,7 +23,7 @@ impl ValueType {
         Self { tag: T::TAG, build: build_of_type::<T>, merge: merge::<T>, rewrite }
     }
 
-    pub(crate) fn build(self) -> Option<u64> {
+    pub(crate) fn build(self) -> u64 {
         (self.build)()
     }
 

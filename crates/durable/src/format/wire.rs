@@ -65,6 +65,9 @@ pub(crate) enum Operation {
     HasMessages { prefix: Key, place: MessagePlace },
     /// Like `Finish`, for several attempts that have committed. It needs version 4 of the store.
     FinishAll(Vec<(u64, Vec<Key>)>),
+    /// An `Option` of the result of [merging](super::value_type::ValueType::merge) an encoded write with an encoded register.
+    /// It is `None` if the leader's node lacks the type `writer`. It needs version 4 of the store.
+    MergeRegister { writer: u64, register: Bytes, put: Bytes },
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -92,6 +95,7 @@ impl Operation {
         matches!(
             self,
             Self::Deliver { .. }
+                | Self::MergeRegister { .. }
                 | Self::Prepare { .. }
                 | Self::Finish { .. }
                 | Self::FinishAll(_)

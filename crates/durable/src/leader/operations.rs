@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::format::wire::{Operation, Reply, Table, declared_tags};
 use crate::indexes;
 use crate::messages::{inbox, search};
-use crate::registers::feed;
+use crate::registers::{feed, merging};
 use crate::reminders::failing;
 use crate::streams::leader as streams;
 use crate::transactions::{home, locks};
@@ -108,6 +108,9 @@ impl Leader {
             }
             Operation::HasMessages { prefix, place } => {
                 self.spawn(search::answer(leader(), prefix, place, responder));
+            }
+            Operation::MergeRegister { writer, register, put } => {
+                merging::answer(&self.node, writer, &register, &put).send(responder);
             }
             Operation::Catalog => self.spawn(catalog::answer(leader(), responder)),
             Operation::Transact { parts, identity } => {

@@ -2,6 +2,7 @@
 
 pub(crate) mod feed;
 mod keeping;
+pub(crate) mod merging;
 
 use std::sync::atomic::Ordering;
 
@@ -42,7 +43,7 @@ impl HandleCall<Put> for Register {
         if put.expected.is_some_and(|expected| expected != self.version) {
             return reply.send(Err(self.version));
         }
-        let outcome = match keeping::with_unknown_fields(put, self, cx) {
+        let outcome = match keeping::with_unknown_fields(put, self, cx).await {
             Ok(put) => self.put(put, cx),
             Err(Obstacle::NeedsWriter) => {
                 cx.keep_idempotency_key_unused();
@@ -57,6 +58,6 @@ impl HandleCall<Put> for Register {
 
 impl HandleCast<Put> for Register {
     async fn cast(&mut self, put: Put, cx: &mut Cx<Self>) -> Outcome {
-        keeping::with_unknown_fields(put, self, cx).map_or_else(Outcome::fail, |put| self.put(put, cx))
+        keeping::with_unknown_fields(put, self, cx).await.map_or_else(Outcome::fail, |put| self.put(put, cx))
     }
 }
