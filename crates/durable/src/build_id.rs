@@ -19,12 +19,16 @@ pub fn build_of_program() -> Option<String> {
     Some(format!("{:012x}", hash? >> 16))
 }
 
-/// Tells a type from all others, also from itself in another build. It reads the program's file, unless [`build_of_program`] has.
-/// If that is unreadable, each process counts as another build.
+/// Tells a type from all others, also from itself in another build.
+///
+/// A process that has not read its file, such as a client, counts as a build of its own. An unoptimised program would take seconds for that.
 pub(crate) fn build_of_type<T: 'static>() -> u64 {
-    static PROGRAM: LazyLock<u64> =
-        LazyLock::new(|| EXECUTABLE.get_or_init(hash_of_executable).unwrap_or_else(host::random));
-    let program = if host::has_simulated_clock() { 0 } else { *PROGRAM };
+    static PROCESS: LazyLock<u64> = LazyLock::new(host::random);
+    let program = if host::has_simulated_clock() {
+        0
+    } else {
+        EXECUTABLE.get().copied().flatten().unwrap_or_else(|| *PROCESS)
+    };
     let mut hash = Xxh3::new();
     (program, TypeId::of::<T>()).hash(&mut hash);
     hash.digest()

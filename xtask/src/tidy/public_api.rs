@@ -16,6 +16,7 @@ const ALLOWED: &[&str] = &[
     "serde",
     "tracing",
     "tokio::io::",
+    "tokio::net::TcpListener",
     // The trait of `futures-core`, which readers implement.
     "futures_core::Stream",
     "futures_util::stream::Stream",
@@ -24,7 +25,14 @@ const ALLOWED: &[&str] = &[
 ];
 
 /// A crate whose purpose is to hand out the types of another, or that takes the umbrella's task tracker.
-const WRAPPERS: &[(&str, &str)] = &[("storage", "redb"), ("layers", "tokio_util"), ("routing", "tokio_util")];
+const WRAPPERS: &[(&str, &str)] = &[
+    ("storage", "redb"),
+    ("http", "axum"),
+    ("http", "schemars"),
+    ("genserver", "schemars"),
+    ("layers", "tokio_util"),
+    ("routing", "tokio_util"),
+];
 
 pub(super) fn check(repo: &Repo) -> Vec<Breach> {
     let mut public: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();

@@ -1,5 +1,6 @@
 //! `doctor` names a queue, a schedule or an index that is stuck, and the command that it prints frees it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clusterluck::app::prelude::*;
@@ -15,9 +16,11 @@ const ANSWERS: Flow<usize, ()> = Flow::named("answers");
 const PURGES: Flow<(), ()> = Flow::named("purges");
 const SCANS: Flow<u32, ()> = Flow::named("scans");
 const PAGES: View<u32> = SCANS.view();
-/// A run may have 64 values. A long scan exceeds that only at its end, so it is not paused.
-const BY_PAGE: ViewIndex<u32, u32> = PAGES
-    .index("by_page", |pages, run| if run.status.has_ended() { (0..*pages).collect() } else { Vec::new() });
+/// A run may have 64 values.
+const BY_PAGE: ViewIndex<u32, u32> =
+    PAGES.index("by_page", |pages, _| (0..*pages).filter(|_| IS_DEPLOYED.load(Ordering::SeqCst)).collect());
+/// Stands for a deploy that changes the index after a view was accepted.
+static IS_DEPLOYED: AtomicBool = AtomicBool::new(false);
 const DAY: Duration = Duration::from_secs(86_400);
 
 async fn answer(wf: Workflow, queue: usize) -> Result<(), Failure> {
@@ -30,7 +33,8 @@ async fn purge(wf: Workflow, (): ()) -> Result<(), Failure> {
 
 async fn scan(wf: Workflow, pages: u32) -> Result<(), Failure> {
     wf.set_view(PAGES, &pages);
-    wf.step("scan", async |_| Ok(())).await
+    IS_DEPLOYED.store(true, Ordering::SeqCst);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,7 +68,7 @@ async fn the_commands_of_doctor_free_stuck_queues_schedules_and_indexes() {
     })
     .await;
 
-    for (key, pages) in [("leaflet", 1), ("book", 100)] {
+    for (key, pages) in [("book", 100), ("leaflet", 1)] {
         program.get(SCANS).key(key).execute(&pages).await.unwrap();
     }
     eventually("the index lacks the book", async || {
