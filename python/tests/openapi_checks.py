@@ -54,12 +54,12 @@ def test_the_guides_typescript_compiles_and_runs(api: str, tmp_path: Path) -> No
     program = program.replace('"http://localhost:8000/api"', f'"{api}", headers: {{ Authorization: "Bearer acme" }}')
     (tmp_path / "node_modules").symlink_to(MODULES)
     (tmp_path / "package.json").write_text('{"type": "module"}')
-    generate = [MODULES / ".bin/openapi-typescript", f"{api}/openapi.json", "-o", "api.d.ts"]
+    generate = [f"{MODULES}/.bin/openapi-typescript", f"{api}/openapi.json", "-o", "api.d.ts"]
     subprocess.run(generate, cwd=tmp_path, check=True)
 
     def errors(source: str) -> str:
         (tmp_path / "main.ts").write_text(source)
-        words = [MODULES / ".bin/tsc", "--strict", "--module", "nodenext", "main.ts"]
+        words = [f"{MODULES}/.bin/tsc", "--strict", "--module", "nodenext", "main.ts"]
         return subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
 
     # This service's method has one more argument than the guide's.
