@@ -57,7 +57,8 @@ impl Rounds {
             let due = self.next.rings().await;
             let now = Instant::now();
             let late = now - due;
-            if late >= self.slow_handler {
+            // No task can hold up a simulated clock, but a test may move it.
+            if late >= self.slow_handler && !netcore::host::has_simulated_clock() {
                 tracing::warn!(
                     late_ms = late.as_millis(),
                     "the runtime stalled: a handler, or another task, blocks its threads"

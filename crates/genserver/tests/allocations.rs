@@ -143,3 +143,17 @@ async fn those_who_give_up_waiting_for_a_busy_server_leave_nothing() {
     let left = BYTES.get().wrapping_sub(before).cast_signed();
     assert!(left < 4_096, "{left} bytes are left");
 }
+
+#[test]
+#[cfg(feature = "json")]
+fn the_search_for_an_unknown_field_does_not_copy_a_name_for_each_field_below_it() {
+    let fields = Vec::from_iter((0..1_000).map(|number| format!(r#""{number}": 1"#)));
+    let text = format!(r#"{{"{}": {{{}}}}}"#, "x".repeat(30_000), fields.join(","));
+    let (before, peak) = (BYTES.get(), Cell::new(0));
+    let rewrite = |_: &str| {
+        peak.set(peak.get().max(BYTES.get().wrapping_sub(before)));
+        Some("{}".to_owned())
+    };
+    assert!(genserver::cbor::unknown_field(&text, &rewrite).unwrap().starts_with("xxx"));
+    assert!(peak.get() < 1 << 20, "{} bytes", peak.get());
+}

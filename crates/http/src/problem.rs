@@ -1,6 +1,8 @@
 //! Errors as problem documents of RFC 9457. They never have a text of the store, which may name a node, a path or a panic.
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::UNIX_EPOCH;
 
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
@@ -156,8 +158,11 @@ impl From<durable::Error> for Problem {
     fn from(error: durable::Error) -> Self {
         use durable::Error;
 
-        // An outage would flood the log at a higher level.
-        tracing::debug!(error = error.to_string(), "the store has failed an HTTP request");
+        if matches!(error, Error::Unavailable { .. } | Error::Unknown { .. }) && is_time_to_warn() {
+            tracing::warn!(error = error.to_string(), "the store fails HTTP requests");
+        } else {
+            tracing::debug!(error = error.to_string(), "the store has failed an HTTP request");
+        }
         let executed = error.executed().into();
         let problem = match error {
             Error::Unavailable { .. } => Self::new(Cause::Unavailable, "the store is unavailable"),
@@ -170,6 +175,13 @@ impl From<durable::Error> for Problem {
         };
         Self { executed, ..problem }
     }
+}
+
+/// Once in each period of ten seconds, because an outage would flood the log.
+fn is_time_to_warn() -> bool {
+    static WARNED: AtomicU64 = AtomicU64::new(0);
+    let period = netkernel::host::time_of_day().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / 10;
+    WARNED.swap(period, Ordering::Relaxed) != period
 }
 
 impl IntoResponse for Problem {

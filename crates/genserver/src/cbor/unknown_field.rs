@@ -1,8 +1,10 @@
 //! Finds a field of a JSON text that its type ignores, such as a misspelt one.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use netcore::input::quote::shortened;
+use serde_json::value::Index;
 use serde_json::{Value, json};
 
 /// The path of a field in `text` that a type ignores, unless it is null. `rewrite` reads a text as that type, and writes it again.
@@ -22,46 +24,74 @@ pub(crate) fn unknown_argument(
     let rewritten = |text: &str| serde_json::from_str::<Value>(&rewrite(text)?).ok();
     let (mut given, written) = (serde_json::from_str(text).ok()?, rewritten(text)?);
     shrink_numbers(&mut given);
-    let known = paths(&written);
-    let is_ignored = |path: &Path| {
+    let is_ignored = |path: &Path<'_>| {
         let mut trial = given.clone();
         let pointer: String =
             path.iter().map(|step| format!("/{}", step.replace('~', "~0").replace('/', "~1"))).collect();
         trial.pointer_mut(&pointer).map(|field| *field = json!([{"\0": true}])).is_some()
-            && rewritten(&trial.to_string()).is_some_and(|again| paths(&again) == known)
+            && rewritten(&trial.to_string())
+                .is_some_and(|again| has_fields_of(&again, &written) && has_fields_of(&written, &again))
     };
-    let is_known = |path: &Path| {
-        let is_in =
-            |argument: &str, path: &[String]| known.contains(&[&[argument.to_owned()], path].concat());
-        let by_position = path[0].parse().ok().and_then(|at: usize| arguments.get(at));
-        known.contains(path)
-            || matches!(arguments, [only] if is_in(only, path))
-            || by_position.is_some_and(|argument| is_in(argument, &path[1..]))
-    };
-    let mut suspects = Vec::from_iter(paths(&given).into_iter().filter(|path| !is_known(path)));
-    // A name that is written elsewhere is more likely the field of an element that has moved.
-    let names: BTreeSet<_> = known.iter().filter_map(|path| path.last()).collect();
-    suspects.sort_by_key(|path| path.last().is_some_and(|name| names.contains(name)));
-    suspects.into_iter().take(TRIALS_MAX).find(is_ignored).map(|path| shortened(&path.join(".")))
+    let by_position = Value::from_iter(arguments.iter().map(|name| written[name].clone()));
+    let mut forms = vec![&written, &by_position];
+    if let [only] = arguments {
+        forms.push(&written[only]);
+    }
+    suspects(&given, &written, &forms).find(is_ignored).map(|path| shortened(&path.join(".")))
 }
 
-/// The names of fields and the positions of elements.
-type Path = Vec<String>;
+/// The names of fields and the positions of elements. Copies of a long name for each field below it would take quadratic memory.
+type Path<'a> = Vec<Cow<'a, str>>;
 
-/// Those of the fields that are not null.
-fn paths(value: &Value) -> BTreeSet<Path> {
-    let within = |step: String, part: &Value| {
-        paths(part).into_iter().map(move |path| [vec![step.clone()], path].concat())
+/// The given fields that no form of the written value has.
+fn suspects<'a>(
+    given: &'a Value,
+    written: &'a Value,
+    forms: &[&Value],
+) -> impl Iterator<Item = Path<'a>> + use<'a> {
+    let mut names = BTreeSet::new();
+    each_missing(written, &[], &mut Path::new(), &mut |path| names.extend(path.last().cloned()));
+    // A name that is written elsewhere is more likely the field of an element that has moved.
+    let (mut strange, mut moved) = (Vec::new(), Vec::new());
+    each_missing(given, forms, &mut Path::new(), &mut |path| {
+        let list =
+            if path.last().is_some_and(|name| names.contains(name)) { &mut moved } else { &mut strange };
+        if list.len() < TRIALS_MAX {
+            list.push(path.clone());
+        }
+    });
+    strange.into_iter().chain(moved).take(TRIALS_MAX)
+}
+
+fn has_fields_of(value: &Value, other: &Value) -> bool {
+    let mut has_all = true;
+    each_missing(other, &[value], &mut Path::new(), &mut |_| has_all = false);
+    has_all
+}
+
+/// Visits each field of `value` that none of the `others` has in the same place. A null counts as no field.
+fn each_missing<'a>(
+    value: &'a Value,
+    others: &[&Value],
+    path: &mut Path<'a>,
+    visit: &mut dyn FnMut(&Path<'a>),
+) {
+    let mut enter = |step: Cow<'a, str>, index: &dyn Index, part: &'a Value| {
+        let others =
+            Vec::from_iter(others.iter().map(|other| &other[index]).filter(|other| !other.is_null()));
+        path.push(step);
+        if value.is_object() && !part.is_null() && others.is_empty() {
+            visit(path);
+        }
+        each_missing(part, &others, path, visit);
+        path.pop();
     };
     match value {
         Value::Array(items) => {
-            items.iter().enumerate().flat_map(|(at, item)| within(at.to_string(), item)).collect()
+            items.iter().enumerate().for_each(|(at, item)| enter(at.to_string().into(), &at, item))
         }
-        Value::Object(fields) => {
-            let fields = fields.iter().filter(|(_, field)| !field.is_null());
-            fields.flat_map(|(name, field)| within(name.clone(), field).chain([vec![name.clone()]])).collect()
-        }
-        _ => BTreeSet::new(),
+        Value::Object(fields) => fields.iter().for_each(|(name, field)| enter(name.into(), name, field)),
+        _ => {}
     }
 }
 
