@@ -14,7 +14,10 @@ pub(super) fn build(root: &Path, name: &str) -> Result<PathBuf> {
     let program = LATEST.folder(root).join(format!("bench-{name}"));
     if !program.exists() {
         let package = LATEST.tree(root)?.join("bench/cluster");
-        cargo::run(cargo(&package).args(["build", "--release", "--bin", name, "--target-dir", "target"]))?;
+        let mut command = cargo(&package);
+        command.args(["build", "--release", "--bin", name, "--target-dir", "target"]);
+        // Today's profile.
+        cargo::run(command.env("CARGO_PROFILE_RELEASE_LTO", "false"))?;
         fs::copy(package.join("target/release").join(name), &program)
             .with_context(|| format!("creating {}", program.display()))?;
     }

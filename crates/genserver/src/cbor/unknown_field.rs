@@ -88,7 +88,7 @@ fn each_missing<'a>(
     };
     match value {
         Value::Array(items) => {
-            items.iter().enumerate().for_each(|(at, item)| enter(at.to_string().into(), &at, item))
+            items.iter().enumerate().for_each(|(at, item)| enter(at.to_string().into(), &at, item));
         }
         Value::Object(fields) => fields.iter().for_each(|(name, field)| enter(name.into(), name, field)),
         _ => {}
