@@ -21,7 +21,7 @@ pub fn build_of_program() -> Option<String> {
 
 /// Tells a type from all others, also from itself in another build.
 ///
-/// A process that has not read its file, such as a client, counts as a build of its own. An unoptimised program would take seconds for that.
+/// If [`build_of_program`] could not read the program's file, each process counts as a build of its own.
 pub(crate) fn build_of_type<T: 'static>() -> u64 {
     static PROCESS: LazyLock<u64> = LazyLock::new(host::random);
     let program = if host::has_simulated_clock() {

@@ -47,9 +47,8 @@ impl Solo {
     }
 
     /// Moves the clocks forward at once, as if the process had been paused. Each timer in between fires at the end.
-    #[doc(hidden)]
-    pub async fn jump_to(&self, instant: Instant) {
-        time::advance(instant.saturating_duration_since(Instant::now())).await;
+    pub async fn jump(&self, time: Duration) {
+        time::advance(time).await;
     }
 }
 

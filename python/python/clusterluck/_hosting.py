@@ -104,7 +104,6 @@ class Turn:
 
         `of` is the type of their values. With it the register keeps the fields that the type lacks.
         The default is the type that this process has given to `registers`, if exactly one fits the value.
-        Without a type, it keeps the fields that another version of the same class has stored.
         """
         write = Write((registers, key), value, of, None)
         self._add("register", [registers, key, write.text, write.classes])

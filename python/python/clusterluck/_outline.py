@@ -3,87 +3,23 @@
 import dataclasses
 import functools
 import json
-import operator
 from collections import deque
-from collections.abc import Iterable, Mapping
-from types import GenericAlias
+from collections.abc import Iterable
 from typing import Any, Literal, get_args, is_typeddict
 
-from clusterluck import _classes, _models, _types, _values
+from clusterluck import _models, _types, _values
 
 TYPES_MAX = 1024
 """A generic class may expand for ever. Further types count as `Any`."""
 
-CONTAINERS_MAX = 4
-"""The levels of lists and dicts that an inferred type describes. It bounds the size of its unions."""
 
-
-def describe(value: object, of: Any, read: int | None = None, restored: Iterable[str] = ()) -> str:
-    """The JSON of `Classes` in Rust. `restored` names the unknown fields that the value has from the version `read`.
-
-    The type `Any` is inferred from the value.
-    """
-    types = _inferred(value) if of is Any else _declared(of)
-    rest = {"read": read, "restored": sorted(restored), "fields": _fields_by_class(value), "is_inferred": of is Any}
-    return f'{{"types":{types},{json.dumps(rest, separators=(",", ":")).removeprefix("{")}'
-
-
-def _declared(of: Any) -> str:
+def describe(of: Any, read: int | None = None, restored: Iterable[str] = ()) -> str:
+    """The JSON of `Classes` in Rust. `restored` names the unknown fields that the value has from the version `read`."""
     try:
-        return _cached(of)
+        types = _cached(of)
     except TypeError:  # a type that has no hash
-        return _Outline(of).text
-
-
-def _inferred(value: object) -> str:
-    try:
-        return _declared(_type_of([value], CONTAINERS_MAX))
-    except Exception:  # an annotation is any expression, and a write without a type must not depend on it
-        return _cached(Any)
-
-
-def _type_of(values: list[object], levels: int) -> Any:
-    """A union that has all these values. `int` stands for any scalar but a text."""
-    members: dict[Any, None] = {}
-    contents: dict[Any, list[object]] = {}
-    for value in values:
-        kind: Any = type(value)
-        if _keys(kind) is not None:
-            members[kind] = None
-        elif isinstance(value, Mapping):
-            contents.setdefault(dict, []).extend(value.values())
-        elif isinstance(value, list | tuple | set | frozenset | deque):
-            contents.setdefault(list, []).extend(value)
-        else:
-            members[str if kind is str else int] = None
-    for container, parts in contents.items():
-        of = _type_of(parts, levels - 1) if parts and levels else Any
-        members[GenericAlias(container, (str, of) if container is dict else of)] = None
-    return functools.reduce(operator.or_, members)
-
-
-def _fields_by_class(value: object) -> dict[str, list[str]]:
-    """The keys of the classes in a value, at any depth. A register records them."""
-    seen = {id(value): value}  # a field that a model excludes may refer to its parent
-    pending = [value]
-    while pending:
-        for _, part in _classes.parts(pending.pop()):
-            if type(part) not in (int, str, float, bool) and id(part) not in seen:
-                seen[id(part)] = part
-                pending.append(part)
-    kinds: set[Any] = {type(part) for part in seen.values()}
-    fields: dict[str, set[str]] = {}
-    for kind in kinds:
-        if (keys := _keys(kind)) is not None:
-            fields.setdefault(f"{kind.__module__}.{kind.__qualname__}", set()).update(keys)
-    return {name: sorted(fields[name]) for name in sorted(fields)}
-
-
-@functools.lru_cache(maxsize=4_096)
-def _keys(of: Any) -> list[str] | None:
-    """The fields of a dataclass or a model class, with their aliases. `None` for any other type."""
-    names = _types.field_names(of)
-    return None if names is None else [key for name in names for key in _models.keys(of, name)]
+        types = _Outline(of).text
+    return f'{{"types":{types},"read":{json.dumps(read)},"restored":{json.dumps(sorted(restored))}}}'
 
 
 @functools.lru_cache(maxsize=4_096)

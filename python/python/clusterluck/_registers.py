@@ -82,21 +82,23 @@ class Write:
         self.text = _values.dump_as(value, of)
         self.classes: str | None = None
         """Without them the stored value is replaced whole."""
-        if next(_classes.outermost(value), None) is None:
+        if version == ABSENT or next(_classes.outermost(value), None) is None:
             return
-        read = None if version == ABSENT else _reads.get(to)
+        read = _reads.get(to)
         if read is not None and (read.value is value or (of is not Any and (read.of, read.version) == (of, version))):
             if read.unknown:
                 self.text = read.unknown.restore(value)
-            self.classes = _outline.describe(value, read.of, read.version, read.unknown.names())
+            if read.version != version:
+                self.classes = _outline.describe(read.of, read.version, read.unknown.names())
             return
         if of is Any:
             of = _known_type(to[0], value, read)
-        self.classes = _outline.describe(value, of)
+        if of is not Any:
+            self.classes = _outline.describe(of)
 
 
 def _known_type(name: str, value: object, read: _Read | None) -> Any:
-    """The type for a write that has none. With `Any` the register compares the names of classes."""
+    """The type for a write that has none. Its class would not do, because it may replace an object of another one."""
     if read is not None and read.unknown and _fits(value, read.of):
         return read.of
     types = [of for of in _declared.get(name, ()) if _fits(value, of)]

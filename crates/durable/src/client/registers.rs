@@ -22,7 +22,7 @@ use crate::format::encoding::identity::Place;
 use crate::format::encoding::outlined::untyped_fields;
 use crate::format::encoding::{decode, defaults, forms};
 use crate::format::refusals::Refusals;
-use crate::format::registers::{Get, KIND_PREFIX, Keep, Put, Register, Writer};
+use crate::format::registers::{Get, KIND_PREFIX, Keep, Put, Register};
 use crate::format::rows::Expiring;
 use crate::format::value_type::ValueType;
 use crate::format::wire::Part;
@@ -81,7 +81,6 @@ impl<T: Wire> Read<T> {
         };
         let mut put = Put { value: stored.value, expected: Some(version), ..Put::default() };
         put.set_named(named.map_err(Error::rolled_back)?);
-        let put = put.keeping(Some(Keep::Nothing(Writer::Several))).map_err(Error::invalid)?;
         Ok((read, Some(put)))
     }
 
@@ -236,7 +235,7 @@ impl Write {
 
     /// Its reply is the new version, or the one that was not expected.
     pub(crate) fn call(&self) -> Result<DurableCall<Result<Version, Version>>, Error> {
-        let keep = self.typed.as_ref().map(|typed| Keep::OrAsk(typed.outline.clone(), typed.of.build()));
+        let keep = self.typed.as_ref().map(|typed| Keep::OrAsk(typed.outline.clone()));
         let call = self.call_with(keep)?;
         Ok(self.timeout.into_iter().fold(call, DurableCall::timeout))
     }
@@ -262,7 +261,7 @@ impl Write {
             return Ok(None);
         }
         let merged = of.merge(&self.to.client.system, &register, put).map_err(Error::rolled_back)?;
-        self.call_with(Some(Keep::Merged(register.version, merged, of.build())))?.part().map(Some)
+        self.call_with(Some(Keep::Merged(register.version, merged)))?.part().map(Some)
     }
 
     fn call_with(&self, keep: Option<Keep>) -> Result<DurableCall<Result<Version, Version>>, Error> {
@@ -279,9 +278,9 @@ impl Write {
         let merged_call = || async {
             let register = read_untyped(&self.to, deadline).await?;
             let merged = of.merge(&client.system, &register, put).map_err(Error::rolled_back)?;
-            self.call_with(Some(Keep::Merged(register.version, merged, of.build())))
+            self.call_with(Some(Keep::Merged(register.version, merged)))
         };
-        let mut call = match self.call_with(Some(Keep::OrAsk(outline, of.build()))) {
+        let mut call = match self.call_with(Some(Keep::OrAsk(outline))) {
             Ok(call) => call,
             // The outline does not fit.
             Err(_) => merged_call().await?,

@@ -13,7 +13,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use shards::encode;
 
 use super::encoding::layout::Layout;
-use super::encoding::unknown::classes::FieldsByClass;
 use super::encoding::{self, Tree, forms};
 use super::wire::{Message, TURN_BYTES_MAX, tagged, untagged};
 use crate::build_id::build_of_type;
@@ -33,63 +32,36 @@ pub(crate) struct Register {
 ///
 /// It needs version 3 of the store. An empty one has no bytes at all.
 ///
-/// From version 4 on, a value that has no names has [`LAYOUT_MARK`] and its [`Layout`] here. The [`Writer`] of a stored value follows.
+/// From version 4 on, a value that has no names has [`LAYOUT_MARK`] and its [`Layout`] here.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Names {
-    bytes: Bytes,
-    /// Only the register's node decodes it.
-    writer: Bytes,
-}
-
-/// Who has written the fields of a stored value. Release 0.1.4 has not recorded that.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Writer {
-    /// The type with this [`build_of_type`] knows all of them.
-    Type(u64),
-    /// Some were kept from another type.
-    Several,
-    /// These classes of Python.
-    Classes(FieldsByClass),
-}
+pub(crate) struct Names(Bytes);
 
 impl Names {
-    fn new(bytes: Bytes) -> Self {
-        Self { bytes, writer: Bytes::new() }
-    }
-
-    pub(crate) fn writer(&self) -> Option<Writer> {
-        postcard::from_bytes(&self.writer).ok()
-    }
-
-    pub(crate) fn set_writer(&mut self, writer: &Writer) {
-        self.writer = encode(writer);
-    }
-
     /// `encoded` is the value as it travels.
     fn of<T: Wire>(system: &System, value: &T, encoded: &Tagged) -> Self {
         if is_fixed::<T>() || cbor::in_body(&encoded.body).is_some() || encoded.body.len() > NAMED_BYTES_MAX {
             return Self::default();
         }
         let names = system.scope(|| forms::write(value, Form::Readable)).ok();
-        Self::new(names.filter(|names| names.len() <= NAMED_BYTES_MAX).unwrap_or_default())
+        Self(names.filter(|names| names.len() <= NAMED_BYTES_MAX).unwrap_or_default())
     }
 
     fn or_body<'a>(&'a self, value: &'a Tagged) -> Option<&'a [u8]> {
         cbor::in_body(&value.body)
-            .or(Some(&self.bytes[..]).filter(|names| !names.is_empty() && self.layout().is_none()))
+            .or(Some(&self.0[..]).filter(|names| !names.is_empty() && self.layout().is_none()))
     }
 
     fn layout(&self) -> Option<&[u8]> {
-        self.bytes.strip_prefix(&[LAYOUT_MARK])
+        self.0.strip_prefix(&[LAYOUT_MARK])
     }
 
     pub(crate) fn has_layout_of(&self, other: &Self) -> bool {
-        self.layout().is_some() && self.bytes == other.bytes
+        self.layout().is_some() && self.0 == other.0
     }
 
     /// In a [`Put`], which no caller reads, a layout takes the place of the names.
     fn in_put<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        bytes_or_none(deserializer).map(Self::new)
+        bytes_or_none(deserializer).map(Self)
     }
 
     /// Reads a value by its names, if it has any.
@@ -110,30 +82,20 @@ impl Names {
 /// A caller of 0.1.4 finds empty names before a layout, and ignores what follows.
 impl Serialize for Names {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if !self.writer.is_empty() {
-            let none = &Bytes::new();
-            let (names, layout) =
-                if self.layout().is_some() { (none, &self.bytes) } else { (&self.bytes, none) };
-            return (names, layout, &self.writer).serialize(serializer);
-        }
         if self.layout().is_some() {
-            return (Bytes::new(), &self.bytes).serialize(serializer);
+            return (Bytes::new(), &self.0).serialize(serializer);
         }
-        if self.bytes.is_empty() { serializer.serialize_unit() } else { self.bytes.serialize(serializer) }
+        if self.0.is_empty() { serializer.serialize_unit() } else { self.0.serialize(serializer) }
     }
 }
 
 impl<'de> Deserialize<'de> for Names {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Default, Deserialize)]
-        struct Stored(
-            Bytes,
-            #[serde(deserialize_with = "bytes_or_none")] Bytes,
-            #[serde(deserialize_with = "bytes_or_none")] Bytes,
-        );
+        struct Stored(Bytes, #[serde(deserialize_with = "bytes_or_none")] Bytes);
 
-        let Stored(names, layout, writer) = Stored::deserialize(deserializer).unwrap_or_default();
-        Ok(Self { bytes: if names.is_empty() { layout } else { names }, writer })
+        let Stored(names, layout) = Stored::deserialize(deserializer).unwrap_or_default();
+        Ok(Self(if names.is_empty() { layout } else { names }))
     }
 }
 
@@ -153,7 +115,7 @@ impl Register {
     /// Its value without its type. Without field names that is a list of bytes.
     pub(crate) fn tree(&self) -> Option<Tree> {
         let body = &self.value.as_ref()?.body;
-        let named = encoding::decode(cbor::in_body(body).unwrap_or(&self.names.bytes));
+        let named = encoding::decode(cbor::in_body(body).unwrap_or(&self.names.0));
         Some(named.unwrap_or_else(|_| Tree::Bytes(body.to_vec())))
     }
 }
@@ -187,21 +149,19 @@ pub(crate) struct Put {
     pub(crate) signature: Signature,
 }
 
-/// How a [`Put`] keeps the stored fields that its writer does not know. Each `u64` is the writer's [`build_of_type`].
+/// How a [`Put`] keeps the stored fields that its writer does not know.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Keep {
-    /// The register finds them by the outline of the new value. Where that is not enough, it needs the writer's type.
-    /// A handler of this key has sent the write, so the key's leader may have that type.
+    /// The register finds them by the outline of the new value. Where that is not enough, it needs the type with this
+    /// [`build_of_type`]. A handler of this key has sent the write, so the key's leader may have that type.
     ByOutline(Outline, u64, Key),
     /// Also by the outline. Where that is not enough, the register replies with its version as an `Err`, and the writer merges the values.
     /// A transaction then fails as [`Error::unmerged`], because a refusal would use up its idempotency key.
-    OrAsk(Outline, u64),
+    OrAsk(Outline),
     /// The writer has merged the new value with this version. `None` if that has no unknown field.
-    Merged(Version, Option<Bytes>, u64),
+    Merged(Version, Option<Bytes>),
     /// The value is a text of JSON. The register finds them by these [`Classes`](encoding::unknown::classes::Classes).
     ByClasses(String),
-    /// The whole value is replaced by one that was stored before, and that has this writer.
-    Nothing(Writer),
 }
 
 impl Put {
@@ -236,7 +196,7 @@ impl Put {
     pub(crate) fn keeping(self, keep: Option<Keep>) -> Result<Self, String> {
         let Some((keep, value)) = keep.zip(self.value.as_ref()) else { return Ok(self) };
         let encoded = encode(&keep);
-        let fits = value.body.len() + self.names.bytes.len() + encoded.len() <= WITH_KEEP_BYTES_MAX;
+        let fits = value.body.len() + self.names.0.len() + encoded.len() <= WITH_KEEP_BYTES_MAX;
         // A value that is too large by itself gets the usual error for that.
         if fits || value.body.len() > TURN_BYTES_MAX || matches!(keep, Keep::Merged(..)) {
             return Ok(Self { keep: encoded, ..self });
@@ -260,7 +220,7 @@ impl Put {
                 let mark = &value.body[..value.body.len() - old.len() + Form::Readable.mark().len()];
                 value.body = [mark, &named[Form::of(&named).mark().len()..]].concat().into();
             }
-            None => self.names = Names::new(named),
+            None => self.names = Names(named),
         }
     }
 }
@@ -271,10 +231,10 @@ impl Serialize for Put {
         let mut put = serializer.serialize_struct("Put", if self.keep.is_empty() { 3 } else { 4 })?;
         put.serialize_field("value", &self.value)?;
         put.serialize_field("expected", &self.expected)?;
-        if self.keep.is_empty() && self.names.bytes.is_empty() {
+        if self.keep.is_empty() && self.names.0.is_empty() {
             put.serialize_field("names", &())?;
         } else {
-            put.serialize_field("names", &self.names.bytes)?;
+            put.serialize_field("names", &self.names.0)?;
         }
         if !self.keep.is_empty() {
             put.serialize_field("keep", &self.keep)?;
@@ -314,14 +274,14 @@ pub(crate) fn with_keep_only(message: &Tagged) -> Option<Tagged> {
 /// A [`Put`] with the layout of its value. `None` if that has names, or if there is none.
 pub(crate) fn with_layout(message: &Tagged, layout: &Layout) -> Option<Tagged> {
     let put = untagged::<Put>(message).filter(|put| put.value.is_some() && put.named().is_none())?;
-    Some(tagged(&Put { names: Names::new(encode(&(LAYOUT_MARK, layout))), ..put }))
+    Some(tagged(&Put { names: Names(encode(&(LAYOUT_MARK, layout))), ..put }))
 }
 
-/// What a layout and a writer add to the state of a register. 0 for any other state.
+/// What a layout adds to the state of a register. 0 for any other state.
 pub(crate) fn layout_bytes(state: &Tagged) -> usize {
     type BeforeLayout<'a> = (Option<(&'a str, u16, &'a [u8])>, Version, &'a [u8]);
     match state.is::<Register>().then(|| postcard::take_from_bytes::<BeforeLayout<'_>>(&state.body)) {
-        Some(Ok(((_, _, names), trailer))) => usize::from(names.is_empty()) + trailer.len(),
+        Some(Ok(((_, _, []), layout))) => 1 + layout.len(),
         _ => 0,
     }
 }
@@ -370,22 +330,6 @@ const NAMED_BYTES_MAX: usize = 256 << 10;
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_writer_follows_the_names_that_0_1_4_reads() {
-        let cases: [(&[u8], &[u8]); 3] = [
-            (b"", b"\x00\x00\x02\x00\x07"),
-            (b"n", b"\x01n\x00\x02\x00\x07"),
-            (b"\xFF", b"\x00\x01\xFF\x02\x00\x07"),
-        ];
-        for (bytes, stored) in cases {
-            let mut names = Names::new(Bytes::from_static(bytes));
-            names.set_writer(&Writer::Type(7));
-            assert_eq!(&encode(&names)[..], stored);
-            let read: Names = postcard::from_bytes(stored).unwrap();
-            assert_eq!((&read.bytes[..], read.writer()), (bytes, Some(Writer::Type(7))));
-        }
-    }
-
     /// `wire.lock` does not see into a hand-written `Serialize`.
     #[test]
     fn a_put_has_these_bytes() {
@@ -396,7 +340,7 @@ mod tests {
             (b"n", b"k", b"\x00\x01\x07\x01n\x01k"),
         ];
         for (names, keep, bytes) in cases {
-            let (names, keep) = (Names::new(Bytes::from_static(names)), Bytes::from_static(keep));
+            let (names, keep) = (Names(Bytes::from_static(names)), Bytes::from_static(keep));
             let put = Put { expected: Some(Version(7)), names, keep, ..Put::default() };
             assert_eq!(&encode(&put)[..], bytes);
         }

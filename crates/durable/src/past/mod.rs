@@ -18,7 +18,7 @@ pub use self::compare::Difference;
 pub(crate) use self::reading::read;
 use crate::error::Error;
 use crate::format::encoding::{self, Value, ordered};
-use crate::format::registers::{KIND_PREFIX, Keep, Put, Register};
+use crate::format::registers::{KIND_PREFIX, Put, Register};
 use crate::format::rows::collections::Header;
 use crate::format::rows::transactions::Values;
 use crate::format::wire::{PutBack, tagged};
@@ -112,9 +112,12 @@ impl PastKey {
         self.check()?;
         if self.key.kind().starts_with(KIND_PREFIX) {
             let Register { value, names, .. } = register(&self.state)?;
-            let keep = names.writer().map(Keep::Nothing);
-            let put = Put { value, names, ..Put::default() }.keeping(keep).map_err(Error::invalid)?;
-            return self.node.client.repair(&self.key, tagged(&put)).await.map(drop);
+            return self
+                .node
+                .client
+                .repair(&self.key, tagged(&Put { value, names, ..Put::default() }))
+                .await
+                .map(drop);
         }
         let mut step = PutBack { ids: self.rows.keys().copied().collect(), ..PutBack::default() };
         let mut bytes = 0;

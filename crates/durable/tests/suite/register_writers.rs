@@ -127,19 +127,3 @@ fn a_message_that_outlives_its_process_clears_a_field_of_its_own_type() {
         Ok(())
     });
 }
-
-#[test]
-fn a_message_that_may_erase_a_field_of_another_type_waits_for_its_own() {
-    on_build(1, program(), async |site| {
-        block_messages(&site).await;
-        set_new(&site, "a", 2, Some(900)).await;
-        set_old(&site, "a", 3).await;
-        deliver_after_a_restart(&site).await;
-        assert_eq!(get(&site, "a").await, new(2, Some(900)));
-        assert!(site.problems().await.contains("`limit`"));
-        set_old(&site, "b", 1).await;
-        site.world.run_for(60 * SECOND).await;
-        assert_eq!(get(&site, "a").await, new(3, Some(900)));
-        Ok(())
-    });
-}

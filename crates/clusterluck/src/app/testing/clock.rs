@@ -37,7 +37,7 @@ impl Clock {
         let mut pause = IDLE;
         while Instant::now() < end {
             if let Some(limit) = self.jump_limit().await {
-                self.machine.jump_to(limit.min(end)).await;
+                self.machine.jump(limit.min(end).saturating_duration_since(Instant::now())).await;
                 self.settle().await;
                 pause = IDLE;
             } else {

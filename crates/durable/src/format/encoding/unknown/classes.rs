@@ -1,11 +1,11 @@
 //! Keeps the unknown fields of a value in JSON. Its writer, which is not written in Rust, describes its classes.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use genserver::cbor::Form;
 use serde::Deserialize;
 
-use super::{Unknown, each_part, json, with_unknown};
+use super::{Unknown, json, with_unknown};
 use crate::format::encoding::Tree;
 use crate::format::encoding::identity::{Place, Typed};
 use crate::version::Version;
@@ -19,14 +19,7 @@ pub(crate) struct Classes {
     pub(crate) read: Option<Version>,
     /// The names of those fields.
     restored: HashSet<String>,
-    /// Of the objects in the value, at any depth.
-    fields: FieldsByClass,
-    /// The program has given no type, so `types` describes only the new value. The stored one may have other classes.
-    is_inferred: bool,
 }
-
-/// The keys that each class declares, by its qualified name.
-pub(crate) type FieldsByClass = BTreeMap<String, BTreeSet<String>>;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -56,58 +49,10 @@ struct Field {
 
 impl Classes {
     /// The new value with the unknown fields of the old one. `None` if it needs no change.
-    ///
-    /// `recorded` has the classes that have written the old value.
-    pub(crate) fn merge(
-        &self,
-        old: &str,
-        new: &str,
-        recorded: &FieldsByClass,
-    ) -> Result<Option<String>, String> {
-        if !self.is_inferred {
-            return self.carry(old, new, None);
-        }
-        let lacking = self.lacking(recorded);
-        let stored = count_fields(old, &lacking);
-        if stored.is_empty() {
-            return Ok(None);
-        }
-        let merged = self.carry(old, new, Some(&lacking))?;
-        // An inferred type may miss an object, for example in a field of the type `Any`.
-        let kept = count_fields(merged.as_deref().unwrap_or(new), &lacking);
-        let lost =
-            stored.iter().filter(|(field, count)| field.1 != Tree::Null && kept.get(*field) < Some(*count));
-        match lost.map(|((name, _), _)| name.name()).min() {
-            Some(name) => Err(format!(
-                "another version of a class has stored the field `{name}`, which a write without a type may erase: \
-                 give the type, or remove the register first"
-            )),
-            None => Ok(merged),
-        }
-    }
-
-    /// The classes that have written `merged`. Their other versions count for as long as it has a field of theirs.
-    pub(crate) fn into_record(mut self, merged: &str, recorded: FieldsByClass) -> FieldsByClass {
-        if !count_fields(merged, &self.lacking(&recorded)).is_empty() {
-            for (class, fields) in recorded {
-                self.fields.entry(class).or_default().extend(fields);
-            }
-        }
-        self.fields
-    }
-
-    /// The fields that only another version of one of these classes has.
-    fn lacking(&self, recorded: &FieldsByClass) -> HashSet<String> {
-        let by_class =
-            self.fields.iter().filter_map(|(class, own)| Some(recorded.get(class)?.difference(own)));
-        by_class.flatten().cloned().collect()
-    }
-
-    fn carry(&self, old: &str, new: &str, only: Option<&HashSet<String>>) -> Result<Option<String>, String> {
+    pub(crate) fn merge(&self, old: &str, new: &str) -> Result<Option<String>, String> {
         let (old, new) = (json::parse(old), json::parse(new));
         let mut reader = Reader {
             classes: self,
-            only,
             misfits: HashMap::new(),
             written: HashSet::new(),
             typed: Typed::default(),
@@ -175,8 +120,6 @@ enum Side {
 
 struct Reader<'a> {
     classes: &'a Classes,
-    /// If it is given, any other field that a class lacks belongs to another class, and is not kept.
-    only: Option<&'a HashSet<String>>,
     /// By part and type. Without it, nested unions would take exponential time.
     misfits: HashMap<(*const Tree, usize), usize>,
     /// The fields that a class does not declare but has written, as a custom serializer may.
@@ -275,8 +218,7 @@ impl Reader<'_> {
             if declared.is_none() && side == Side::New && !self.classes.restored.contains(&name) {
                 self.written.insert((of, name.clone()));
             }
-            let may_keep = self.only.is_none_or(|only| only.contains(&name));
-            if declared.is_none() && may_keep && !self.written.contains(&(of, name.clone())) {
+            if declared.is_none() && !self.written.contains(&(of, name.clone())) {
                 unknown.push((key.clone(), value.clone()));
                 continue;
             }
@@ -297,20 +239,6 @@ impl Reader<'_> {
         full.extend(unknown);
         (Tree::Map(known), Tree::Map(full))
     }
-}
-
-/// How often each field with one of these names has each value, at any depth.
-fn count_fields(json: &str, names: &HashSet<String>) -> HashMap<(Tree, Tree), usize> {
-    let mut counts = HashMap::new();
-    if !names.is_empty() {
-        each_part(&json::parse(json), &mut |part| {
-            let Tree::Map(entries) = part else { return };
-            for field in entries.iter().filter(|(name, _)| names.contains(&name.name())) {
-                *counts.entry(field.clone()).or_default() += 1;
-            }
-        });
-    }
-    counts
 }
 
 /// Whether the writer has restored all unknown fields itself. It knows best which object has which.
