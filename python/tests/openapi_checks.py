@@ -59,7 +59,7 @@ def test_the_guides_typescript_compiles_and_runs(api: str, tmp_path: Path) -> No
 
     def errors(source: str) -> str:
         (tmp_path / "main.ts").write_text(source)
-        words = [f"{MODULES}/.bin/tsc", "--strict", "--module", "nodenext", "main.ts"]
+        words = [f"{MODULES}/.bin/tsc", "--strict", "--skipDefaultLibCheck", "--module", "nodenext", "main.ts"]
         return subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
 
     # This service's method has one more argument than the guide's.
