@@ -63,7 +63,7 @@ lives() ->
 %% Gives a load a server in a second emulator, which has one scheduler.
 remotely(Load) ->
     Arguments = ["+S", "1:1", "-pa", filename:dirname(code:which(?MODULE)), "-kernel", "inet_dist_use_interface", "{127,0,0,1}"],
-    {ok, Peer, Node} = peer:start_link(#{name => peer:random_name(), args => Arguments}),
+    {ok, Peer, Node} = peer:start_link(#{name => peer:random_name(), host => "127.0.0.1", args => Arguments}),
     {ok, Server} = erpc:call(Node, gen_server, start, [?MODULE, [], []]),
     echoes(Server, 1000),
     Figure = Load(Server),
