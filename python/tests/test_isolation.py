@@ -69,13 +69,14 @@ def test_five_thousand_due_reminders_all_run_and_block_no_worker(node: Node) -> 
 
     threads = [native_threads()]
 
-    def all_ran() -> bool:
+    def more_ran() -> bool:
         threads.append(native_threads())
-        return len(ran) == 5_000
+        return len(ran) > seen
 
     node.serve_durable("jobs", Job)["starter"].call("start", timeout=PATIENCE)
-    until(all_ran)
-    assert len(set(ran)) == 5_000
+    while (seen := len(ran)) < 5_000:  # only a stall fails, and not a slow machine
+        until(more_ran)
+    assert len(ran) == len(set(ran)) == 5_000
     assert max(threads) < threads[0] + THREADS_MAX
 
 

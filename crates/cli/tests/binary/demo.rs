@@ -1,15 +1,21 @@
 //! The demonstration keeps its promises, and leaves nothing behind.
 
-use testkit::{Process, Signal, signal};
+use testkit::{PATIENCE, Process, Signal, signal};
 
 use crate::schemas::assert_valid;
-use crate::support::{Node, Place, eventually};
+use crate::support::{Node, Place, Run, eventually};
 
 /// Starts the demo. Its standard error is the log.
 fn demo(place: &Place) -> Node<'_> {
     let mut command = place.binary();
     command.arg("demo");
     place.spawn("demo", "", command)
+}
+
+/// Runs the demo to its end. That takes many steps, so the patience for one command is too short on a busy machine.
+async fn whole_demo(place: &Place, options: &[&str]) -> Run {
+    let output = place.binary().args(["--json", "demo"]).args(options).output();
+    tokio::time::timeout(5 * PATIENCE, output).await.expect("the demo ends").unwrap().into()
 }
 
 /// The rest of its output.
@@ -24,7 +30,7 @@ async fn rest(demo: &mut Process) -> String {
 #[tokio::test]
 async fn all_its_claims_come_true() {
     let place = Place::new();
-    let run = place.run(&["--json", "demo"]).await;
+    let run = whole_demo(&place, &[]).await;
     let figures = &run.document()["data"];
     assert!(run.success, "{run:?}");
     assert_valid("demo", &run.document());
@@ -40,7 +46,7 @@ async fn all_its_claims_come_true() {
 async fn kept_nodes_answer_until_they_are_stopped() {
     let place = Place::new();
     let _ended = Ended(&place);
-    let run = place.run(&["--json", "demo", "--keep"]).await;
+    let run = whole_demo(&place, &["--keep"]).await;
     assert!(run.success, "{run:?}");
     assert_valid("demo", &run.document());
     let kept = &run.document()["data"]["kept"];

@@ -24,10 +24,12 @@ pub(crate) enum Step<'a> {
     Node(&'static str, &'static str),
     /// What the text tells of around its blocks.
     Shell(&'a str),
+    /// Stops the process of this node. The next step follows at once, before the others have noticed.
+    Hang(&'static str),
     /// A block without prompts or output, except for its calls of cargo.
     Script(&'static str, &'static str),
 }
-use Step::{Block, Node, Script, Shell, Typed};
+use Step::{Block, Hang, Node, Script, Shell, Typed};
 
 #[tokio::test]
 async fn two_nodes_by_hand() {
@@ -42,6 +44,8 @@ async fn two_nodes_by_hand() {
 #[tokio::test]
 async fn three_machines_and_their_operation() {
     let steps = [
+        // A command must find the hung node before the failure detector does.
+        Shell("export CLUSTERLUCK_PACE=busy"),
         Block("three-machines", "$ clusterluck cookie new cookie"),
         Node("ash", "11"),
         Node("birch", "12"),
@@ -56,7 +60,7 @@ async fn three_machines_and_their_operation() {
         Shell("kill -TERM $cedar; wait $cedar"),
         Block("maintenance", "$ clusterluck start ash --listen 10.0.0.11:7055"),
         Node("cedar", "13"),
-        Shell("kill -STOP $cedar"),
+        Hang("cedar"),
         Block("maintenance", "$ clusterluck -H 10.0.0.11 --timeout 1s update birch"),
         Shell("kill -CONT $cedar; clusterluck -H 10.0.0.11 update birch"),
         Shell(NAMESAKE),
@@ -113,6 +117,7 @@ pub(crate) async fn assert_transcripts(name: &str, steps: &[Step<'_>]) -> String
                 let block = block(page, begins);
                 script.extend(block.split_inclusive('\n').filter(|line| !line.starts_with("cargo ")));
             }
+            Hang(id) => script += &format!("kill -STOP ${id}\n"),
             Shell(line) => script += &format!("{line}\nsettled\n"),
         }
     }
