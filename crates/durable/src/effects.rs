@@ -124,6 +124,8 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     fn kinds(&mut self) -> Vec<String>;
 
     /// Sets a key of the [registers](crate::Registers) of that name, by a message as [`send`](Self::send) does.
+    ///
+    /// This is for a name that is known only at run time. Otherwise use [`Register::set`](crate::names::Register::set).
     fn set_register<T: Wire>(&mut self, registers: &str, key: &str, value: &T);
 
     /// Like [`set_register`](Self::set_register), as [`Write::with_classes`](crate::Write::with_classes) does it.
@@ -131,6 +133,8 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     fn set_register_with<T: Wire>(&mut self, registers: &str, key: &str, value: &T, classes: Option<String>);
 
     /// Removes a key of the [registers](crate::Registers) of that name, by a message as [`send`](Self::send) does.
+    ///
+    /// This is for a name that is known only at run time. Otherwise use [`Register::remove`](crate::names::Register::remove).
     fn remove_register(&mut self, registers: &str, key: &str);
 
     /// Casts `message` to the members of a group after the turn has committed, at most once.
@@ -140,6 +144,8 @@ pub trait DurableCx<S: GenServer>: sealed::Sealed {
     ///
     /// The turn is rolled back if this node has not declared the stream, if the event is not of its type, or if it is
     /// [full](crate::WhenFull::Refuse).
+    ///
+    /// This is for a name that is known only at run time. Otherwise use [`EventStream::emit`](crate::names::EventStream::emit).
     fn emit<E: Serialize + ?Sized>(&mut self, stream: &str, event: &E);
 }
 

@@ -144,6 +144,8 @@ impl<S: GenServer + Wire> Kind<S> {
 
     /// Orders the kind's keys by a pure function of their states, for [`Durable::index`](crate::Durable::index).
     ///
+    /// Prefer [`indexed_by`](Self::indexed_by) or `App::index`, unless the function captures values. They check the type of the key.
+    ///
     /// The function returns the values under which a key is found: an `Option`, or up to 64. They sort as the keys of a
     /// [`Map`](crate::Map) do. The index changes in the same write as the state. If the function panics, the turn is rolled back.
     ///

@@ -34,21 +34,6 @@
 //!
 //! **Outside its steps the function must depend only on its input and on the results of its operations.** A simulation checks that.
 //!
-//! # Strict and lenient runs
-//!
-//! A run of a declared [`Flow`](names::Flow) is *strict*. One of [`Workflows::spawn`] is *lenient*, as programs for release 0.1.3
-//! expect, and so is every run that begins below version 3 of the store. A run keeps its rules until it ends or restarts.
-//!
-//! | | strict | lenient |
-//! |---|---|---|
-//! | the same build has another key or input | pauses | pauses |
-//! | a deploy lets it succeed without a step that has no result yet | gets a [`Warning`] | gets a [`Warning`] |
-//! | any other divergence | pauses | goes on with a [`Warning`] |
-//! | a cancellation | fails every later operation, except compensation | fails those that wait |
-//! | children | end before their parent compensates or ends | are only cancelled with it |
-//!
-//! Inside a [`Saga`], cancellations and children are strict in every run.
-//!
 //! # Module map
 //!
 //! - In the function: [`Workflow`], [`Operation`], [`Step`], [`BlockingStep`], [`Saga`], [`Retry`] and [`Failure`].

@@ -57,7 +57,7 @@ impl<I, O> Flow<I, O> {
         }
     }
 
-    /// Lets a node execute the runs of this kind. Those that it begins are [strict](crate#strict-and-lenient-runs).
+    /// Lets a node execute the runs of this kind.
     ///
     /// # Errors
     ///

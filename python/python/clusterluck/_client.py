@@ -101,7 +101,7 @@ class Caller(Base):
     @overload
     def workflows(self, kind: str, of: Any = Any) -> Workflows[Any]: ...
     def workflows(self, kind: str, of: Any = Any) -> Workflows[Any]:
-        """A kind of workflows that Rust members have spawned, with results of the type `of`."""
+        """A kind of workflows that Rust members have declared, with results of the type `of`."""
         return Workflows(self, kind, of)
 
     def queue(self, name: str) -> Queue:

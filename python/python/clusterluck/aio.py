@@ -146,7 +146,7 @@ class Caller:
     @overload
     def workflows(self, kind: str, of: Any = Any) -> Workflows[Any]: ...
     def workflows(self, kind: str, of: Any = Any) -> Workflows[Any]:
-        """A kind of workflows that Rust members have spawned, with results of the type `of`."""
+        """A kind of workflows that Rust members have declared, with results of the type `of`."""
         return Workflows(_native.Runs(self._open()._native, kind), self._wait, of)
 
     def queue(self, name: str) -> Queue:

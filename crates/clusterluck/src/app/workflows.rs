@@ -19,8 +19,6 @@ pub(super) type CheckRuns = dyn Fn(AnySettings, &Caller, &Resources) -> BoxFutur
 
 impl App {
     /// Declares a kind of workflows. `function` is usually an `async fn(Workflow, I) -> Result<O, Failure>`.
-    ///
-    /// Its runs are [strict](workflow#strict-and-lenient-runs).
     pub fn workflow<I, O, F>(
         self,
         flow: Flow<I, O>,

@@ -12,6 +12,8 @@ use crate::client::Client;
 use crate::cluster::Cluster;
 
 /// The durable store of a node, before it is opened. From [`Cluster::durable`].
+///
+/// Its settings apply only to the deprecated [`open`](Self::open). Give them to an [`App`](crate::app::App) instead.
 #[must_use = "nothing is opened until `open` is awaited"]
 pub struct OpenDurable {
     layer: Arc<DurableLayer>,
@@ -118,13 +120,17 @@ impl Client {
         self.durable_store().atomically(calls)
     }
 
-    /// The durable servers of a kind that the members have spawned.
+    /// The durable servers of a kind that the members have declared.
+    ///
+    /// This is for a name that is known only at run time. Otherwise use [`get`](Self::get) with a [`Server`](durable::names::Server).
     #[must_use]
     pub fn durable<S>(&self, kind: &str) -> Durable<S> {
         self.durable_store().kind(kind)
     }
 
     /// The registers of that name in the members' durable store.
+    ///
+    /// This is for a name that is known only at run time. Otherwise use [`get`](Self::get) with a [`Register`](durable::names::Register).
     #[must_use]
     pub fn registers<T: Wire>(&self, name: &str) -> Registers<T> {
         self.durable_store().registers(name)

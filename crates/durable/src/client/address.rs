@@ -75,6 +75,8 @@ impl<S> Durable<S> {
     /// The entries of a [`Map`](crate::Map) in a key's state, or of a [`Log`](crate::Log) with `K` as `u64`. No handler runs.
     ///
     /// `field` is the name of the collection's field, or a path such as `carts.open`. A key without collections has no entries.
+    ///
+    /// This is for a name that is known only at run time. Otherwise use a [`Field`](crate::names::Field), which has the types.
     pub fn rows<K: DeserializeOwned, V: DeserializeOwned>(
         &self,
         key: impl AsRef<str>,
@@ -86,11 +88,15 @@ impl<S> Durable<S> {
 
     /// The entries of a [`Log`](crate::Log) in a key's state from a number on, and those that later turns append.
     /// `field` is as for [`rows`](Self::rows).
+    ///
+    /// This is for a name that is known only at run time. Otherwise use a [`Field`](crate::names::Field), which has the type.
     pub fn follow<T: DeserializeOwned>(&self, key: impl AsRef<str>, field: &str, from: u64) -> Follower<T> {
         Follower::new(Arc::clone(&self.client), self.key(key).key, field, from)
     }
 
     /// The values of an [index](crate::Kind::index), each with the name of a key that has it.
+    ///
+    /// This is for a name that is known only at run time. Otherwise use an [`Index`](crate::names::Index), which has the type.
     pub fn index<V: DeserializeOwned>(&self, name: &str) -> Query<V, String> {
         Query::new(
             Arc::clone(&self.client),

@@ -42,7 +42,9 @@ impl Caller {
         &self.0.system
     }
 
-    /// The servers of a kind that the members have spawned. The server type `S` is not checked.
+    /// The servers of a kind that the members have declared. The server type `S` is not checked.
+    ///
+    /// This is for a name that is known only at run time. Otherwise use [`get`](Self::get) with a [`Server`](crate::names::Server).
     #[must_use]
     pub fn kind<S>(&self, kind: &str) -> Durable<S> {
         Durable::new(Arc::clone(&self.0), kind)
@@ -56,6 +58,8 @@ impl Caller {
     }
 
     /// The registers of a name of up to 63 bytes without `/`. They need no declaration.
+    ///
+    /// This is for a name that is known only at run time. Otherwise use [`get`](Self::get) with a [`Register`](crate::names::Register).
     #[must_use]
     pub fn registers<T: Wire>(&self, name: &str) -> Registers<T> {
         Registers::new(Arc::clone(&self.0), name)
@@ -93,6 +97,8 @@ impl Caller {
     }
 
     /// Reads a [stream](crate::Stream) from outside. The event type `E` is checked for each event.
+    ///
+    /// This is for a name that is known only at run time. Otherwise use [`get`](Self::get) with an [`EventStream`](crate::names::EventStream).
     pub fn events<E: DeserializeOwned + 'static>(&self, stream: &str) -> Events<E> {
         Events::new(Arc::clone(&self.0), stream)
     }

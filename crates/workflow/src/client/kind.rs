@@ -111,14 +111,15 @@ where
         }
     }
 
-    /// Declares a signal. A kind that declares any rejects other names, and values of other types. Otherwise such a value is
-    /// stored, and the wait that it does not fit sets it aside.
+    /// Like [`accepting`](Self::accepting), for a name as text. Its values are not read back.
+    #[deprecated(since = "0.1.5", note = "use `App::signal` or `accepting` with a `Signal`")]
     pub fn signal<T: DeserializeOwned>(mut self, name: &str) -> Self {
         self.signals.insert(name.to_owned(), Check::of::<T>());
         self
     }
 
-    /// Like [`signal`](Self::signal), for a declared name.
+    /// Declares a signal. A kind that declares any rejects other names, and values of other types. Otherwise such a value is
+    /// stored, and the wait that it does not fit sets it aside.
     pub fn accepting<T: Serialize + DeserializeOwned>(mut self, signal: names::Signal<T>) -> Self {
         let check = Check { fits: Payload::check_exact::<T>, unknown_field: Payload::field_unknown_to::<T> };
         self.signals.insert(signal.name().to_owned(), check);

@@ -54,7 +54,9 @@ pub struct Workflows<I, O> {
 impl<I, O> Workflows<I, O> {
     /// Lets this node execute the runs of a kind. Every node that opens the store must spawn the same kinds.
     ///
-    /// Its runs are [lenient](crate#strict-and-lenient-runs). New programs declare a [`Flow`](names::Flow).
+    /// Its runs are *lenient*, as is every run that begins below version 3 of the store. Most divergences only give them a warning.
+    /// Outside a saga, a cancellation fails only the operations that wait, and a parent does not wait for its children.
+    /// The runs of a declared [`Flow`](names::Flow) are *strict*. The guide's page on upgrading compares the two.
     ///
     /// # Errors
     ///
@@ -74,7 +76,9 @@ impl<I, O> Workflows<I, O> {
         Ok(workflows)
     }
 
-    /// The runs of a kind that the members have spawned, from a node or a client. The types are checked for each value.
+    /// The runs of a kind that the members have declared, from a node or a client. The types are checked for each value.
+    ///
+    /// This is for a name that is known only at run time. Otherwise use [`Caller::get`] with a [`Flow`](names::Flow).
     #[must_use]
     pub fn new(store: &Caller, name: &str) -> Self {
         let runs = store.kind(&[KIND_PREFIX, name].concat());

@@ -87,7 +87,7 @@ pub struct Summary {
     /// Its [view](crate::Workflow::set_view).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view: Option<Payload>,
-    /// The names of the signals that its kind [declares](crate::Kind::signal) on its leader, sorted. A leader of release 0.1.4 reports none.
+    /// The names of the signals that its kind [declares](crate::Kind::accepting) on its leader, sorted. A leader of release 0.1.4 reports none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signals: Vec<String>,
     #[serde(default)]
@@ -121,7 +121,7 @@ pub struct Warning {
 }
 
 impl Summary {
-    /// Whether it follows the [strict rules](crate#strict-and-lenient-runs).
+    /// Whether it follows the [strict rules](crate::Workflows::spawn).
     #[must_use]
     pub fn is_strict(&self) -> bool {
         self.mode == Mode::Strict

@@ -22,7 +22,7 @@ impl Workflow {
     /// The child is cancelled with this run, and when this operation is dropped. This run then begins no operation, and does not end,
     /// until the child has ended. It is terminated with this run. [`start`](Self::start) is for a run that must go on alone.
     ///
-    /// A [lenient](crate#strict-and-lenient-runs) run, outside a saga, only passes a cancellation on, and does not wait.
+    /// A [lenient](crate::Workflows::spawn) run, outside a saga, only passes a cancellation on, and does not wait.
     ///
     /// ```
     /// # use workflow::{Failure, Workflow, names::Flow};
