@@ -269,7 +269,7 @@
 //!
 //! This crate has no cluster-wide registry, groups or persistence. Two nodes may each have a server of the same name.
 //!
-//! A call directly from `block_on`, including the body of `#[tokio::main]`, pays two thread hops of some 10 µs. A call from a
+//! A call directly from `block_on`, including the body of `#[tokio::main]`, pays two thread hops. A call from a
 //! spawned task or a handler avoids them.
 //!
 //! # Parts

@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-/// A value that shares no cache line with another. A line takes 40 to 200 ns to move between cores, and a whole call 200 ns.
+/// A value that shares no cache line with another. Moving a line between cores is a large part of the time of a call.
 #[derive(Default)]
 #[repr(align(64))]
 pub(crate) struct Padded<T>(pub(crate) T);

@@ -5,7 +5,7 @@ use crate::node::RingNode;
 use crate::ring::HashRing;
 
 impl<N: RingNode> HashRing<N> {
-    /// Returns the owners of several tokens. For a ring that does not fit in the CPU cache, this is up to twice as fast as
+    /// Returns the owners of several tokens. For a ring that does not fit in the CPU cache, this is faster than
     /// separate lookups, because the memory accesses overlap. A good batch size is 16.
     ///
     /// It returns nodes instead of indices, because a ring change would invalidate an index.

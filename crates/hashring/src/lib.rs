@@ -47,43 +47,42 @@
 //! - If nodes are numbered 0 to n − 1 and only the last one changes, *jump hash* needs no memory.
 //! - For up to a dozen nodes and rare lookups, *rendezvous hashing* is simpler and equally fair.
 //! - For balance within a few percent, or lookups with a single memory access, build a [`PartitionTable`]. It moves slightly
-//!   more keys on a change. On a ring, the most loaded of 1,000 equal nodes is 28 % above the mean (21 % of 100, 12 % of 10).
-//!   In a table it is 5 %, or the bound that you choose.
+//!   more keys on a change. Its most loaded node stays within the bound that you choose. On a ring, that
+//!   node's excess grows with the number of nodes, and [`HashRing::balance`] reports it.
 //! - If an attacker can choose keys to overload one node, see [`Builder::seed`].
 //!
 //! # Performance
 //!
-//! The table gives costs for n nodes and p points. `cargo xtask bench hashring` measured them with 1,000 nodes of 160 points
-//! and keys of 16 to 32 bytes, on two virtual AMD EPYC cores. For comparison, hashing a key took 5.9 ns, and a lookup in a
-//! minimal bucketed table 44 to 80 ns.
+//! The table gives costs for n nodes and p points. The guide's page of benchmarks has times beside other crates, and
+//! `cargo xtask bench hashring` measures them on your machine.
 //!
-//! | | steps | allocates | measured |
-//! |---|---|---|---|
-//! | [`owner`](HashRing::owner) | the hash, and two cache lines | nothing | 31 ns |
-//! | [`owners_batch`](HashRing::owners_batch) | the same without the hash, per token | nothing | 87 ns each, against 155 ns unbatched (10,000 nodes of 256 points) |
-//! | [`replicas`](HashRing::replicas)`(key, 3)` | plus three points, seldom more | nothing¹ | 70 ns |
-//! | [`replica_set`](HashRing::replica_set) of 3 in 12 zones | plus two walks until there are enough zones | nothing¹ ² | 232 ns |
-//! | [`owner_bounded_of`](HashRing::owner_bounded_of) | plus a walk until a node has capacity | nothing¹ | 130 ns, half of all nodes full |
-//! | [`owner_bounded`](HashRing::owner_bounded) | plus n loads | nothing¹ | 3.6 µs |
-//! | [`PartitionTable::owner`] | the hash, one load | nothing | 11 ns |
-//! | [`get`](HashRing::get), [`contains`](HashRing::contains), [`weight_of`](HashRing::weight_of), [`zone_of`](HashRing::zone_of) | log n | nothing | |
-//! | [`nodes`](HashRing::nodes), [`members`](HashRing::members), [`points`](HashRing::points), [`points_from`](HashRing::points_from) | one for each | nothing | |
-//! | `==`, [`fingerprint`](HashRing::fingerprint) | n | nothing | |
-//! | [`ownership`](HashRing::ownership) | p | nothing | |
-//! | [`balance`](HashRing::balance), [`ownerships`](HashRing::ownerships) | p | 16 bytes a node | |
-//! | [`ranges_of`](HashRing::ranges_of), [`successors`](HashRing::successors), [`predecessors`](HashRing::predecessors) | p | the list, a byte a node | |
-//! | clone | one reference count | nothing | 5 ns |
-//! | [`insert`](HashRing::insert), [`set_weight`](HashRing::set_weight), [`remove`](HashRing::remove) | moves the points after those that change; a removal looks at n nodes | for the points that change | 110 µs; 120 µs |
-//! | the same while a clone shares the ring | also copies p points | a copy | 260 µs |
-//! | [`from_nodes`](HashRing::from_nodes), [`union`](HashRing::union), [`merge`](HashRing::merge), [`restore`](Builder::restore) | n log n, and p | 30 bytes a point, 14 of which the ring keeps | 7.2 ms |
-//! | [`partition_table`](HashRing::partition_table)`(16, …)` | p and 2^16 | the table, and temporarily 4 bytes a point | 2.2 ms |
-//! | [`diff`](HashRing::diff) | changed points × log p, or p | the list | 24 µs for one node, 6.2 ms for all |
-//! | [`diff_replicas`](HashRing::diff_replicas), [`sharing_zones`](Plan::sharing_zones) | p placements in either ring | the list, none | 17 to 34 ms |
-//! | [`plan`](HashRing::plan) of a node, with both balances | p | the ring after it, and the list | 0.46 ms |
+//! | | steps | allocates |
+//! |---|---|---|
+//! | [`owner`](HashRing::owner) | the hash, and two cache lines | nothing |
+//! | [`owners_batch`](HashRing::owners_batch) | the same without the hash, per token | nothing |
+//! | [`replicas`](HashRing::replicas)`(key, 3)` | plus three points, seldom more | nothing¹ |
+//! | [`replica_set`](HashRing::replica_set) of 3 in 12 zones | plus two walks until there are enough zones | nothing¹ ² |
+//! | [`owner_bounded_of`](HashRing::owner_bounded_of) | plus a walk until a node has capacity | nothing¹ |
+//! | [`owner_bounded`](HashRing::owner_bounded) | plus n loads | nothing¹ |
+//! | [`PartitionTable::owner`] | the hash, one load | nothing |
+//! | [`get`](HashRing::get), [`contains`](HashRing::contains), [`weight_of`](HashRing::weight_of), [`zone_of`](HashRing::zone_of) | log n | nothing |
+//! | [`nodes`](HashRing::nodes), [`members`](HashRing::members), [`points`](HashRing::points), [`points_from`](HashRing::points_from) | one for each | nothing |
+//! | `==`, [`fingerprint`](HashRing::fingerprint) | n | nothing |
+//! | [`ownership`](HashRing::ownership) | p | nothing |
+//! | [`balance`](HashRing::balance), [`ownerships`](HashRing::ownerships) | p | 16 bytes a node |
+//! | [`ranges_of`](HashRing::ranges_of), [`successors`](HashRing::successors), [`predecessors`](HashRing::predecessors) | p | the list, a byte a node |
+//! | clone | one reference count | nothing |
+//! | [`insert`](HashRing::insert), [`set_weight`](HashRing::set_weight), [`remove`](HashRing::remove) | moves the points after those that change; a removal looks at n nodes | for the points that change |
+//! | the same while a clone shares the ring | also copies p points | a copy |
+//! | [`from_nodes`](HashRing::from_nodes), [`union`](HashRing::union), [`merge`](HashRing::merge), [`restore`](Builder::restore) | n log n, and p | 30 bytes a point, 14 of which the ring keeps |
+//! | [`partition_table`](HashRing::partition_table)`(16, …)` | p and 2^16 | the table, and temporarily 4 bytes a point |
+//! | [`diff`](HashRing::diff) | changed points × log p, or p | the list |
+//! | [`diff_replicas`](HashRing::diff_replicas), [`sharing_zones`](Plan::sharing_zones) | p placements in either ring | the list, none |
+//! | [`plan`](HashRing::plan) of a node, with both balances | p | the ring after it, and the list |
 //!
 //! ¹ One bit per node if it walks over 32 points. ² A list if there are over 16 replicas or zones.
 //!
-//! A ring uses 12 bytes per point, about 2 more for its index, and its nodes: 2.3 MB at the size above. A partition table adds
+//! A ring uses 12 bytes per point, about 2 more for its index, and its nodes. A partition table adds
 //! 4 bytes per partition. In another system's layout, each change rebuilds the ring.
 //!
 //! # Migrating from node.js

@@ -1,4 +1,4 @@
-//! The counts and the latency of one operation, at a cost that a call of 300 ns can afford.
+//! The counts and the latency of one operation, at a cost that a local call can afford.
 //!
 //! Each thread writes to a lane of its own, so no cache line moves between cores. Reading the clock twice would take a sixth of such
 //! a call. So a lane that is busy times only some operations, and counts each of these for the ones that it has skipped.

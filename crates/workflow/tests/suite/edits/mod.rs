@@ -61,8 +61,9 @@ fn after_an_edit_a_value_arrives_or_is_rejected_as_the_guide_says() {
     }
     let table = lines.join("\n");
     assert!(faults.is_empty(), "{}\n\n{table}", faults.join("\n"));
-    let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/pages/values.md"));
-    assert!(guide.unwrap().contains(&format!("\n\n{table}\n\n")), "values.md needs this table:\n\n{table}");
+    let guide =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/pages/changed-types.md"));
+    assert!(guide.unwrap().contains(&format!("\n\n{table}\n\n")), "the page needs this table:\n\n{table}");
 }
 
 fn simulate(written: Type, read: Type) -> Vec<Trip> {
