@@ -98,6 +98,13 @@ impl Nodes {
         Ok(())
     }
 
+    /// The index of a node that leads a shard. With fewer shards than nodes some lead none, and their failure costs little.
+    pub async fn leader(&self) -> Result<usize, Failure> {
+        let client = self.client().await?;
+        let leader = client.durable::<()>(KIND).key("0").inspect().await?.leader;
+        Ok(leader.as_str().trim_start_matches('n').parse()?)
+    }
+
     pub async fn client(&self) -> Result<Client, Failure> {
         Ok(Client::builder().cookie_file(self.cookie()).seed(&self.addresses[0]).connect().await?)
     }

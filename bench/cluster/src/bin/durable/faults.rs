@@ -43,14 +43,15 @@ struct Outages {
 }
 
 async fn kill_and_restart(store: &mut Store) -> Result<Outages, Failure> {
+    let leader = store.nodes.leader().await?;
     let killed = slowest_call_during(store, async |nodes| {
-        nodes.processes[2].kill();
+        nodes.processes[leader].kill();
         sleep(ROUND).await;
         Ok(())
     });
     let slowest_in_kill = killed.await?;
-    store.nodes.stop(2)?;
-    let ready_after = store.nodes.restart(2)?;
+    store.nodes.stop(leader)?;
+    let ready_after = store.nodes.restart(leader)?;
     let restarted = slowest_call_during(store, async |nodes| {
         (0..3).try_for_each(|index| nodes.stop(index).and_then(|()| nodes.restart(index)).map(drop))
     });
@@ -63,7 +64,7 @@ fn print_medians(rounds: &[Outages]) {
         times.sort_unstable();
         println!("{title} {} ms, the median of {times:?}", times[times.len() / 2]);
     };
-    print("a node is killed: the slowest call takes", |round| round.slowest_in_kill);
+    print("a leader is killed: the slowest call takes", |round| round.slowest_in_kill);
     print("  after its restart it is ready in", |round| round.ready_after);
     print("a rolling restart: no call fails, and the slowest takes", |round| {
         round.slowest_in_rolling_restart

@@ -9,7 +9,7 @@
 //! | `reads` | reads by 64 callers, beside etcd |
 //! | `state` | writes of a state of 100 kB |
 //! | `idle` | the CPU time and memory of an idle node |
-//! | `faults` | the slowest call during a kill and a rolling restart |
+//! | `faults` | the slowest call during the kill of a leader, and a rolling restart |
 //! | `million` | the rate and memory with 1,000,000 keys, and the p99 during their checkpoints and scrubs |
 //! | `ten-million` | the same, and then with 10,000,000 keys |
 //! | `nodes` | 32 nodes with 64 shards: the idle cost, and the CPU time of a write |

@@ -86,11 +86,12 @@ impl Bank {
 
     /// The node leads a third of the shards, so every caller soon waits for one of its keys.
     pub async fn slowest_transfer_during_a_kill(&mut self) -> Result<Duration, Failure> {
+        let leader = self.nodes.leader().await?;
         let accounts = Arc::clone(&self.accounts);
         let load = run(16, Until::Elapsed(4 * ROUND), move |_| Arc::clone(&accounts).execute(Work::Transfer));
         let kill = async {
             sleep(ROUND).await;
-            self.nodes.processes[2].kill();
+            self.nodes.processes[leader].kill();
         };
         let (transfers, ()) = tokio::join!(load, kill);
         Ok(transfers?.into_iter().map(|((), latency)| latency).max().unwrap_or_default())

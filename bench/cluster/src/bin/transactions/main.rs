@@ -50,7 +50,7 @@ async fn main() -> Result<(), Failure> {
         group.measure(&bank, postgres.as_ref(), &mut peer_rates).await?;
     }
     let slowest = bank.slowest_transfer_during_a_kill().await?;
-    println!("a node is killed: no transfer fails, and the slowest takes {slowest:.0?}");
+    println!("a leader is killed: no transfer fails, and the slowest takes {slowest:.0?}");
     bank.check_sum().await?;
     postgres.as_ref().map(Postgres::check_sum).transpose()?;
     println!("the accounts have kept their sum");

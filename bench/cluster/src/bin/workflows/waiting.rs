@@ -128,6 +128,7 @@ pub async fn kill(options: &Options) -> Result<(), Failure> {
 
 async fn delays_after_a_kill(shards: u16) -> Result<Vec<Duration>, Failure> {
     let mut store = Store::start(shards).await?;
+    let leader = store.nodes.leader().await?;
     let tickers = store.workflows::<_, Vec<Tick>>(TICKERS);
     let until = host::time_of_day() + UNCALLED;
     let runs = run(TICKING_RUNS, Until::Calls(TICKING_RUNS), move |Call { number, .. }| {
@@ -136,8 +137,8 @@ async fn delays_after_a_kill(shards: u16) -> Result<Vec<Duration>, Failure> {
     })
     .await?;
     sleep(Duration::from_secs(1)).await;
-    let (victim, killed) = (store.nodes.processes[2].id(), host::time_of_day());
-    store.nodes.processes[2].kill();
+    let (victim, killed) = (store.nodes.processes[leader].id(), host::time_of_day());
+    store.nodes.processes[leader].kill();
     // A call would wake a run.
     sleep(UNCALLED).await;
     let mut delays = Vec::new();
