@@ -60,9 +60,10 @@ lives() ->
     end),
     Took / 1.0e9.
 
-%% Gives a load a server in a second emulator, which has one scheduler.
+%% Gives a load a server in a second emulator, which has as many schedulers as this one.
 remotely(Load) ->
-    Arguments = ["+S", "1:1", "-pa", filename:dirname(code:which(?MODULE)), "-kernel", "inet_dist_use_interface", "{127,0,0,1}"],
+    Schedulers = integer_to_list(erlang:system_info(schedulers_online)),
+    Arguments = ["+S", Schedulers, "-pa", filename:dirname(code:which(?MODULE)), "-kernel", "inet_dist_use_interface", "{127,0,0,1}"],
     {ok, Peer, Node} = peer:start_link(#{name => peer:random_name(), host => "127.0.0.1", args => Arguments}),
     {ok, Server} = erpc:call(Node, gen_server, start, [?MODULE, [], []]),
     echoes(Server, 1000),

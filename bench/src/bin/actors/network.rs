@@ -1,6 +1,6 @@
 //! Messages between two nodes, sealed, over TCP on the loopback interface: through gen_servers at both ends, and
 //! through netkernel's `Net` alone, driven alike. Erlang's gen_servers have no encryption.
-//! As in the table of messages, each node has one worker thread.
+//! As in the table of messages, each of our nodes has one worker thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,26 +34,28 @@ pub(crate) fn measure(report: &mut Report) {
         return;
     }
     let (servers, raw) = (Servers::new(), Raw::new());
-    let mut erlang = Erlang::distributed();
+    // Neither number of schedulers is the faster one for all loads.
+    let start = |schedulers| Some((format!("{ERLANG}, +S {schedulers}"), Erlang::distributed(schedulers)?));
+    let mut erlangs: Vec<(String, Erlang)> = [1, 2].into_iter().filter_map(start).collect();
     let mut measure = Measure::new(NAMES[0], "µs").target(Target::ratio_to(NET, 1.0 / 0.85));
     measure.contender(OURS, || servers.one_caller());
     measure.contender(NET, || raw.one_caller());
-    if let Some(erlang) = &mut erlang {
-        measure.contender(ERLANG, || erlang.ask("remote_caller"));
+    for (name, erlang) in &mut erlangs {
+        measure.contender(name, || erlang.ask("remote_caller"));
     }
     report.run(measure);
     let mut measure = Measure::new(NAMES[1], "k/s").higher_is_better().target(Target::ratio_to(NET, 0.85));
     measure.contender(OURS, || servers.many_callers());
     measure.contender(NET, || raw.many_callers());
-    if let Some(erlang) = &mut erlang {
-        measure.contender(ERLANG, || erlang.ask("remote_callers"));
+    for (name, erlang) in &mut erlangs {
+        measure.contender(name, || erlang.ask("remote_callers"));
     }
     report.run(measure);
     let mut measure = Measure::new(NAMES[2], "M/s").higher_is_better().target(Target::ratio_to(NET, 0.85));
     measure.contender(OURS, || servers.casts());
     measure.contender(NET, || raw.casts());
-    if let Some(erlang) = &mut erlang {
-        measure.contender(ERLANG, || erlang.ask("remote_casts"));
+    for (name, erlang) in &mut erlangs {
+        measure.contender(name, || erlang.ask("remote_casts"));
     }
     report.run(measure);
 }
