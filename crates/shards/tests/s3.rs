@@ -14,7 +14,7 @@ use std::time::Duration;
 use netkernel::host::time_of_day;
 use netkernel::{Config, Insecure, Kernel, Net};
 use shards::{Archive, ArchiveError, Settings};
-use testkit::{S3Server, eventually, poll_pause, this_test};
+use testkit::{PATIENCE, S3Server, eventually, poll_pause, this_test, until};
 
 use crate::store::Node;
 
@@ -32,7 +32,8 @@ async fn a_store_is_restored_from_a_bucket_and_wrong_credentials_are_named() {
     }
     let weed = std::env::var_os("WEED").expect("`WEED` names the program `weed`");
     let server = S3Server::start(weed.as_ref(), folder.path()).unwrap();
-    assert!(server.request("GET", "/backups?versioning", "").unwrap().contains("Enabled"));
+    let get = |target: &str| until(PATIENCE, || server.request("GET", target, "")).unwrap();
+    assert!(get("/backups?versioning").contains("Enabled"));
     for secret in ["right-secret", "wrong-secret"] {
         let [program, arguments @ ..] = this_test(TEST);
         let mut client = Command::new(program);
@@ -40,7 +41,7 @@ async fn a_store_is_restored_from_a_bucket_and_wrong_credentials_are_named() {
         client.args(arguments).env(ROLE, secret).env("AWS_SECRET_ACCESS_KEY", secret);
         assert!(client.status().unwrap().success(), "with the {secret}");
     }
-    assert!(server.request("GET", "/backups?versions", "").unwrap().contains("<DeleteMarker>"));
+    assert!(get("/backups?versions").contains("<DeleteMarker>"));
 }
 
 #[tokio::test]
