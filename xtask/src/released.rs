@@ -21,17 +21,16 @@ pub(crate) struct Release {
     pub(crate) store_version: Option<u64>,
 }
 
-const RELEASES: &[Release] = &[
+pub(crate) const RELEASES: &[Release] = &[
     Release { version: "0.1.0", commit: "48ee5b42aeb0f65059df37fcc319b65e4b086cc8", store_version: None },
     Release { version: "0.1.1", commit: "e3d65fad7b7212fe408b27deb54556d079ca39bd", store_version: None },
     Release { version: "0.1.2", commit: "6fd11cb1bb0583d8ab94ccb5803c8b3078336ee8", store_version: Some(1) },
     Release { version: "0.1.3", commit: "d03808137cb84c65602b5fca71b82d576d52290b", store_version: Some(2) },
     Release { version: "0.1.4", commit: "d9d7be6929096d7f32cd148e89fe656e5053eca7", store_version: Some(3) },
+    Release { version: "0.1.5", commit: "e793f6940a600babd5dfe49800aa09d2ed2a5868", store_version: Some(4) },
 ];
 /// A rolling upgrade starts here.
 pub(crate) const LATEST: Release = RELEASES[RELEASES.len() - 1];
-/// All but the latest.
-pub(crate) const OLDER: &[Release] = RELEASES.split_at(RELEASES.len() - 1).0;
 
 /// Checks today's crates against every release.
 pub(crate) fn run(root: &Path) -> Result<()> {

@@ -54,8 +54,6 @@ pub struct Tick {
 /// Their runs are strict, so all guards apply.
 pub fn app() -> App {
     let on_one_runtime = Kind::new(async |wf: Workflow, count| steps(&wf, count).await);
-    // The latest release has only one runtime.
-    #[cfg(feature = "unreleased")]
     let on_one_runtime = on_one_runtime.isolate(false);
     App::new()
         .workflow_with(Flow::named(STEPS_ON_ONE_RUNTIME), on_one_runtime)

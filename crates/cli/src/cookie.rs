@@ -259,6 +259,7 @@ mod tests {
     }
 
     #[cfg(unix)]
+    #[tier::slow]
     #[test]
     fn a_passphrase_makes_one_cookie_everywhere_and_a_bad_one_none() {
         use std::os::unix::fs::PermissionsExt;

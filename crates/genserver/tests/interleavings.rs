@@ -331,6 +331,7 @@ fn a_link_that_asks_for_room_while_some_appears_is_told() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_link_and_a_sender_that_wait_for_the_same_room_both_get_some() {
     explore(|| {

@@ -74,6 +74,7 @@ fn keys() -> impl Iterator<Item = [u8; 4]> {
     (0..500_u32).map(u32::to_le_bytes)
 }
 
+#[tier::slow]
 #[test]
 fn lookups_of_keys_allocate_nothing() {
     for ring in rings() {

@@ -80,6 +80,7 @@ impl HandleCast<Touch> for Session {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_sleeping_key_takes_200_bytes_and_its_state() {
     let ash = NodeId::new("ash").unwrap();

@@ -173,6 +173,7 @@ async fn a_long_list_of_broken_sessions_takes_no_more_than_it_sends() {
 
 /// Peers that flood and read nothing: what a node keeps for them is bounded by what it remembers of a session, names most
 /// of all, and not by what they send.
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn floods_take_no_memory_however_long_they_last() {
     for casts in [false, true] {

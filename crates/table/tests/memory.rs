@@ -4,6 +4,7 @@
 use table::{Table, Tables};
 use tokio::task::JoinSet;
 
+#[tier::slow]
 #[tokio::test]
 async fn a_key_with_a_value_of_100_bytes_takes_less_than_550() {
     let tables = Tables::new(genserver::System::local(), None);

@@ -175,6 +175,7 @@ fn agree(recorded: &str, measured: &str) -> bool {
     recorded.len() == measured.len() && recorded.iter().zip(&measured).all(is_close)
 }
 
+#[tier::slow]
 #[test]
 fn the_costs_are_the_recorded_ones() {
     let measured = Arc::<Mutex<String>>::default();

@@ -56,6 +56,7 @@ async fn held_permits(node: Arc<Node>) -> sim::Result<u64> {
     Ok(queue.running + queue.waiting)
 }
 
+#[tier::slow]
 #[test]
 fn each_answer_is_paid_once_and_each_tool_runs_once_through_faults() {
     sim::run(0..2, |world| async move {
@@ -83,6 +84,7 @@ fn each_answer_is_paid_once_and_each_tool_runs_once_through_faults() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_deploy_loses_no_model_call_and_the_limit_holds() {
     sim::run(0..1, |world| async move {
@@ -129,6 +131,7 @@ fn failed_jobs_are_resumed_without_a_second_debit() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn an_erased_tenant_leaves_nothing_in_a_backup_and_holds_no_permit() {
     sim::run(0..1, |world| async move {
@@ -154,6 +157,7 @@ fn an_erased_tenant_leaves_nothing_in_a_backup_and_holds_no_permit() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_events_of_a_job_with_a_large_result_end_with_it() {
     sim::run(0..1, |world| async move {

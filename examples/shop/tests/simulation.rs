@@ -11,6 +11,7 @@ use shop::outside::{Outside, Post};
 use shop::provider::Provider;
 use shop::shop::{BOOKED, CUSTOMERS, HISTORY, ORDERS, PRODUCTS, SHIPPED};
 
+#[tier::slow]
 #[test]
 fn money_and_stock_are_conserved_through_faults_and_a_deploy() {
     sim::run(0..2, |world| async move {

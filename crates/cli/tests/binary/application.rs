@@ -127,6 +127,7 @@ async fn top_goes_on_when_the_asked_node_is_killed_and_restarts() {
     in_time(until(["measured", "measured"])).await;
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_shows_every_layer_finds_a_key_and_calls_a_durable_server() {
     let place = Place::new();

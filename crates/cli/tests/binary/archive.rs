@@ -45,6 +45,7 @@ fn typed(time: SystemTime) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn an_operator_undoes_a_bad_deploy_and_restores_the_store_after_the_loss_of_all_disks() {
     let place = Place::new();
@@ -127,6 +128,7 @@ async fn an_operator_undoes_a_bad_deploy_and_restores_the_store_after_the_loss_o
     assert!(!verified.success && verified.document()["data"]["complete"] == false, "{verified:?}");
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_node_without_its_mount_begins_an_archive_only_on_command() {
     let place = Place::new();

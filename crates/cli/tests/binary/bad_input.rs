@@ -35,6 +35,7 @@ fn fed_by(place: &Place, node: &Node<'_>, source: &str) -> Command {
     command
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn an_error_quotes_only_the_ends_of_an_argument_or_a_variable() {
     let place = Place::new();
@@ -63,6 +64,7 @@ async fn an_error_quotes_only_the_ends_of_an_argument_or_a_variable() {
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn an_error_quotes_only_the_ends_of_piped_input_or_of_a_request() {
     let place = Place::new();
@@ -195,6 +197,7 @@ async fn a_watched_value_reaches_a_program_unchanged() {
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn the_page_escapes_bidi_controls() {
     let place = Place::new();

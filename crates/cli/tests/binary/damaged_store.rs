@@ -6,6 +6,7 @@ use rustix::process::Signal;
 
 use crate::support::{Place, eventually};
 
+#[tier::slow]
 #[tokio::test]
 async fn doctor_says_to_keep_the_files_of_a_damaged_majority_and_recover_rebuilds_it() {
     let place = Place::new();

@@ -42,6 +42,7 @@ async fn all_its_claims_come_true() {
     assert_nothing_is_left(&place);
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn kept_nodes_answer_until_they_are_stopped() {
     let place = Place::new();
@@ -89,6 +90,7 @@ async fn a_claim_that_does_not_come_true_is_a_failure() {
     assert_nothing_is_left(&place);
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn an_interrupt_ends_all_of_it() {
     let place = Place::new();

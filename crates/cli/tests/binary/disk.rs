@@ -42,6 +42,7 @@ pub(crate) fn fill(place: &Place, node: &Node<'_>) -> PathBuf {
     seen.into()
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_node_whose_disk_is_full_refuses_changes_and_serves_on() {
     if !mounts::are_allowed("a full disk").await {

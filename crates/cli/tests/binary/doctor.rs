@@ -59,6 +59,7 @@ async fn a_healthy_cluster_has_no_findings_and_the_guide_knows_every_check() {
     );
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_member_that_was_killed_is_named_with_the_reason() {
     let place = Place::new();
@@ -81,6 +82,7 @@ async fn a_member_that_was_killed_is_named_with_the_reason() {
     assert!(unknown.contains("no member knows `nobody`"), "{unknown}");
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_member_that_came_back_with_another_cookie_is_found_at_once() {
     let place = Place::new();
@@ -95,6 +97,7 @@ async fn a_member_that_came_back_with_another_cookie_is_found_at_once() {
     assert_eq!(document["data"]["findings"][0]["says"], "n3 has a different cookie from n1 and n2");
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn two_nodes_that_are_cut_from_each_other_are_named_though_all_are_alive() {
     let Some(lab) = Lab::new("d", 4).await else { return };
@@ -131,6 +134,7 @@ async fn comes_to_find(node: &Node<'_>, codes: &[&str]) -> Value {
     document
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn both_sides_of_a_partition_and_what_it_leaves_behind_are_found() {
     let place = Place::new();
@@ -153,6 +157,7 @@ async fn both_sides_of_a_partition_and_what_it_leaves_behind_are_found() {
     assert_eq!(document["data"]["findings"][0]["says"], says);
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_cluster_that_stands_on_little_is_warned_of() {
     let place = Place::new();
@@ -167,6 +172,7 @@ async fn a_cluster_that_stands_on_little_is_warned_of() {
     assert!(two.run(&["doctor"]).await.failure().contains("ring"));
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_member_that_came_back_in_another_ring_is_found() {
     let place = Place::new();
@@ -198,6 +204,7 @@ impl HandleCast<Order> for Stuck {
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_gen_server_that_does_not_get_on_is_named_with_its_handler() {
     let place = Place::new();
@@ -236,6 +243,7 @@ impl Watcher {
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_watcher_is_told_what_goes_wrong_how_it_spreads_and_when_it_is_over() {
     let place = Place::new();
@@ -250,6 +258,7 @@ async fn a_watcher_is_told_what_goes_wrong_how_it_spreads_and_when_it_is_over() 
     while !watcher.tells().await.2 {}
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_watcher_goes_on_while_anybody_answers_and_says_when_somebody_does_again() {
     let place = Place::new();

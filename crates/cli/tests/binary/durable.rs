@@ -141,6 +141,7 @@ async fn replace_cedar(remove: impl AsyncFnOnce(&Place, &Node<'_>)) {
     .await;
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn the_removal_of_a_dead_node_waits_for_its_replacement_even_at_a_member_without_the_store() {
     replace_cedar(async |_, elm| {
@@ -149,6 +150,7 @@ async fn the_removal_of_a_dead_node_waits_for_its_replacement_even_at_a_member_w
     .await;
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plan_that_removes_a_dead_node_waits_for_its_replacement() {
     replace_cedar(async |place, elm| {

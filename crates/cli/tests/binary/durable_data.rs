@@ -13,6 +13,7 @@ use self::shop::{Coupon, CouponMethods, Customer, CustomerMethods, PATIENCE};
 use crate::guide::from_runbooks;
 use crate::support::{Node, Place, Run, eventually, in_time, line_of, running};
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_browses_and_follows_durable_data_without_its_types() {
     let place = Place::new();

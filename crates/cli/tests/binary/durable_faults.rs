@@ -26,6 +26,7 @@ use crate::support::{Node, Place, in_time, sized};
 
 const TEST: &str = "durable_faults::the_bank_keeps_every_promise_on_real_processes";
 
+#[tier::slow]
 #[tokio::test]
 async fn the_bank_keeps_every_promise_on_real_processes() {
     if std::env::var_os(NODE).is_some() {

@@ -139,6 +139,7 @@ async fn a_cookie_on_the_command_line_is_warned_of() {
     assert_eq!(finished(&mut command).await.document()["data"], "pong");
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_node_refuses_what_makes_no_sense_and_goes_on() {
     let place = Place::new();

@@ -89,6 +89,7 @@ async fn the_last_of_many_lines_for_a_key_wins_within_and_across_batches() {
     assert_eq!(ash.data(&["table", "t", "get", "key"]).await[0]["values"], json!([2_099]));
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn an_interrupted_backup_leaves_no_file_and_the_next_one_runs() {
     let place = Place::new();

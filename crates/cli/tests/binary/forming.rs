@@ -32,6 +32,7 @@ async fn assert_one_ring(nodes: &[Node<'_>]) {
     assert_eq!(rings[0]["tree"].as_array().unwrap().len(), 160 * nodes.len());
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn chained_meets_end_in_one_ring() {
     let place = Place::new();
@@ -42,6 +43,7 @@ async fn chained_meets_end_in_one_ring() {
     assert_one_ring(&nodes).await;
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn simultaneous_meets_end_in_one_ring() {
     let place = Place::new();

@@ -76,6 +76,7 @@ fn command_lines_are_found_where_they_stand() {
     assert_eq!(command_lines(text), [["join", "clusterluck", "a b"]]);
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn the_binary_takes_every_command_line_that_is_shown() {
     let place = Place::new();
@@ -203,6 +204,7 @@ async fn deployed<'a>(place: &'a Place, example: &str, id: &str, port: &str) -> 
     place.started(id, command).await
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn the_examples_of_deployment_run_nodes_that_find_each_other() {
     for file in ["node.env", "compose.yaml", "kubernetes.yaml"] {

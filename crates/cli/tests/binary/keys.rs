@@ -139,6 +139,7 @@ async fn a_cookie_comes_from_standard_input_and_a_bad_one_from_nowhere() {
 }
 
 /// Twenty nodes call each other all the time while their cookie is changed.
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn twenty_nodes_get_another_cookie_and_no_call_is_lost() {
     let place = Place::new();

@@ -120,6 +120,7 @@ async fn leader(locks: &Locks) -> usize {
     VOTERS.iter().position(|id| leader.as_str() == *id).unwrap()
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn sixty_four_holders_lose_no_increment_whatever_happens_to_the_voters() {
     let place = Place::new();

@@ -78,6 +78,7 @@ async fn an_operator_sees_who_holds_a_lock_frees_it_and_changes_the_voters() {
 }
 
 /// The runbook for a lost quorum. It takes the 10 s for which a recovery waits.
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_recovers_the_locks_from_two_dead_voters() {
     let place = Place::new();
@@ -97,6 +98,7 @@ async fn an_operator_recovers_the_locks_from_two_dead_voters() {
 }
 
 /// The runbook for a restore. It also waits for 10 s.
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_raises_the_tokens_of_a_new_cluster_above_those_of_restored_data() {
     let place = Place::new();

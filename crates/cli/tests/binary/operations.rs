@@ -44,6 +44,7 @@ async fn found(node: &Node<'_>, code: &str) -> String {
     document["data"]["findings"][at]["says"].as_str().unwrap().to_owned()
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_node_that_lacks_a_table_is_live_and_not_ready_and_no_other_is_ok_to_stop() {
     let place = Place::new();
@@ -75,6 +76,7 @@ async fn a_node_that_lacks_a_table_is_live_and_not_ready_and_no_other_is_ok_to_s
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_hand_off_that_nobody_takes_is_found() {
     let place = Place::new();
@@ -86,6 +88,7 @@ async fn a_hand_off_that_nobody_takes_is_found() {
     assert_eq!(found(&one, "catching-up").await, "table `t` is still syncing or handing off replicas on n1");
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_node_that_its_seed_refuses_is_found() {
     let (place, other) = (Place::new(), Place::new());
@@ -95,6 +98,7 @@ async fn a_node_that_its_seed_refuses_is_found() {
     assert!(says.starts_with("the node on n2") && says.contains("the cookies differ"), "{says}");
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn tables_whose_thread_is_blocked_are_found() {
     let place = Place::new();
@@ -134,6 +138,7 @@ async fn a_plan_says_how_much_data_moves_and_a_forced_leave_how_much_may_be_lost
     assert_eq!((&risk["kind"], &risk["keys"]), (&json!("loss"), &json!(10)));
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_plan_does_not_remove_two_stopped_members_that_may_have_data() {
     for layer in [["--table", "t"], ["--durable", "n1"]] {
@@ -174,6 +179,7 @@ async fn a_member_without_data_does_not_remove_the_stopped_member_that_has_the_o
     assert!(gateway.run(&["ring", "commit", &plan]).await.failure().contains("its data is not known"));
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_voter_that_restarts_without_its_locks_cannot_leave() {
     let place = Place::new();
@@ -200,6 +206,7 @@ async fn a_node_that_runs_out_of_time_to_leave_names_what_is_left_and_the_flag()
     assert!(log.contains("partitions of table `t` left; increase --grace"), "{log}");
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_full_disk_is_found_and_keeps_others_from_leaving_their_data_to_it() {
     if !mounts::are_allowed("a full disk").await {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::lab::Lab;
 use crate::support::{Place, eventually};
 
+#[tier::slow]
 #[tokio::test]
 async fn both_sides_of_a_partition_write_and_nothing_is_lost() {
     let Some(lab) = Lab::new("s", 5).await else { return };
@@ -68,6 +69,7 @@ async fn a_node_between_two_sides_keeps_both_alive() {
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_partition_that_flaps_loses_nothing() {
     let Some(lab) = Lab::new("f", 4).await else { return };

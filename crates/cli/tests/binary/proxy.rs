@@ -57,6 +57,7 @@ impl<'a> Proxied<'a> {
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_script_parts_slows_and_heals_a_network() {
     let place = Place::new();

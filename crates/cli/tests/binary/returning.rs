@@ -141,6 +141,7 @@ async fn callers(cookie: Cookie, stop: Arc<AtomicBool>) -> Result<(), String> {
     Ok(())
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn whoever_is_started_again_is_in_the_ring_again_and_no_call_is_lost() {
     let mut ways = Vec::new();

@@ -42,6 +42,7 @@ async fn all_alive(nodes: &[Node<'_>]) {
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_rolling_restart_under_load_moves_no_key_and_loses_no_call() {
     let count: usize = sized(4, 20);

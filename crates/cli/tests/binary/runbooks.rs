@@ -48,6 +48,7 @@ const ALL: [Runbook; 5] = [
     Runbook::ReplaceDeadNode,
 ];
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn no_runbook_loses_a_write_or_a_lock() {
     match std::env::var(NODE) {

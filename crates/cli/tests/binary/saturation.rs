@@ -10,6 +10,7 @@ use crate::support::{Place, in_time, not_tested};
 
 /// The line of one node is filled, both ways, for longer than it takes to hold it for down: by a member that calls it
 /// with large messages, through the very sessions by which it is probed.
+#[tier::slow]
 #[tokio::test]
 async fn a_node_behind_a_saturated_line_is_not_held_for_down() {
     let Some(lab) = Lab::new("q", 4).await else { return };

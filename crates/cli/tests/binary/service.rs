@@ -51,6 +51,7 @@ async fn probe_during_start(port: &str, pipe: PathBuf) {
     assert!(readiness(port).await.unwrap().contains("503"));
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_stock_node_is_live_and_not_ready_while_its_store_opens() {
     let place = Place::new();
@@ -100,6 +101,7 @@ async fn a_program_without_an_app_is_live_while_its_store_opens_and_then_frees_t
     assert_eq!(readiness(&port).await, None);
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_node_that_has_lost_a_task_fails_both_probes_and_the_doctor_names_it() {
     let place = Place::new();

@@ -6,6 +6,7 @@ use serde_json::json;
 use crate::support::{Place, eventually, finished};
 use crate::terminal::Terminal;
 
+#[tier::slow]
 #[tokio::test]
 async fn a_held_version_rises_after_a_restart_and_the_factor_falls_only_when_confirmed() {
     let place = Place::new();

@@ -37,6 +37,7 @@ async fn scan(wf: Workflow, pages: u32) -> Result<(), Failure> {
     Ok(())
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_doctor_free_stuck_queues_schedules_and_indexes() {
     let place = Place::new();

@@ -25,6 +25,7 @@ async fn exported(node: &Node<'_>, table: &str) -> Vec<Value> {
     run.out.lines().map(parse).collect()
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_backup_restores_fields_concurrent_values_ttls_and_a_value_that_is_uploaded_in_parts() {
     let place = Place::new();
@@ -66,6 +67,7 @@ async fn a_backup_restores_fields_concurrent_values_ttls_and_a_value_that_is_upl
     assert!(exported(&ash, "people").await.is_empty());
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_key_with_many_large_values_is_imported_backed_up_and_restored() {
     let place = Place::new();
@@ -80,6 +82,7 @@ async fn a_key_with_many_large_values_is_imported_backed_up_and_restored() {
 }
 
 /// Each side of a partition may have filled the key.
+#[tier::slow]
 #[tokio::test]
 async fn a_key_that_does_not_fit_is_named_and_all_others_are_loaded() {
     let place = Place::new();

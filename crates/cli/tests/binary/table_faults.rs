@@ -93,6 +93,7 @@ async fn more_is_stored(stored: &mut watch::Receiver<usize>) {
     in_time(stored.wait_for(|stored| *stored >= enough)).await.unwrap();
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn acknowledged_writes_outlive_every_node_in_turn_and_nothing_deleted_returns() {
     let place = Place::new();

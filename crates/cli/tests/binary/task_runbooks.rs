@@ -24,6 +24,7 @@ async fn upload(wf: Workflow, is_video: bool) -> Result<(), Failure> {
     wf.task("process", if is_video { ENCODE } else { SCAN }, &()).timeout(HOUR).await
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn the_runbooks_show_workers_and_backlogs_and_a_lost_worker_leaves_no_finding() {
     let place = Place::new();

@@ -103,6 +103,7 @@ async fn whoever_lacks_the_token_or_comes_from_elsewhere_gets_nothing() {
     assert_eq!((status, &*reply), (200, r#"{"text":"x","node":"n1","nth":1}"#));
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn the_page_goes_on_when_the_asked_node_and_others_hang() {
     let place = Place::new();

@@ -162,6 +162,7 @@ fn printed<T: DeserializeOwned>(run: &Run, path: &[&str]) -> T {
     serde_json::from_str(compact.as_str()).unwrap_or_else(|error| panic!("{error} in {compact}"))
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn every_type_works_in_every_place() {
     let place = Place::new();

@@ -61,6 +61,7 @@ struct Operator<'a> {
     is_up: Arc<AtomicBool>,
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_resumes_limits_schedules_and_erases_runs() {
     let (place, is_up) = (Place::new(), Arc::new(AtomicBool::new(false)));

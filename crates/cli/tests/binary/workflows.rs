@@ -67,6 +67,7 @@ async fn open(place: &Place) -> (Cluster, Store) {
     (shop, store)
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
     let (place, has_courier) = (Place::new(), Arc::new(AtomicBool::new(false)));

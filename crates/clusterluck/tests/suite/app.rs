@@ -254,6 +254,7 @@ async fn the_check_before_a_deploy_finds_the_same_runs_in_a_cluster_and_in_its_b
     node.shutdown(100 * SECOND).await;
 }
 
+#[tier::slow]
 #[test]
 fn a_store_grows_with_its_cluster_unless_the_app_chooses_its_shards() {
     for (fixed, expected) in [(None, 4), (Some(1), 1)] {
@@ -275,6 +276,7 @@ fn a_store_grows_with_its_cluster_unless_the_app_chooses_its_shards() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_new_store_has_transactions_if_a_node_dies_as_soon_as_it_is_ready() {
     sim::run(0..4, |world| async move {

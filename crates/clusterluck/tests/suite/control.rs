@@ -65,6 +65,7 @@ async fn questions_are_answered_from_the_ring() {
     client.close().await;
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn an_answer_larger_than_a_message_comes_whole() {
     let network = MemoryNetwork::new();

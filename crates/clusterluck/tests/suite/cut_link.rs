@@ -261,6 +261,7 @@ fn a_call_still_waits_for_the_successor_of_a_silent_owner() {
     simulation.self_check(0).run(0..3);
 }
 
+#[tier::slow]
 #[test]
 fn calls_succeed_again_after_a_silence_that_the_sessions_outlast() {
     let simulation = Simulation::new(|world| async move {

@@ -139,6 +139,7 @@ fn a_second_store_rejects_calls_once_it_has_met_the_first_which_goes_on() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_second_store_rejects_calls_even_if_most_members_have_it() {
     after_a_stop(|site| async move {
@@ -156,6 +157,7 @@ fn a_second_store_rejects_calls_even_if_most_members_have_it() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_restored_store_goes_on_when_a_node_of_the_old_one_returns() {
     after_a_stop(|site| async move {
@@ -178,6 +180,7 @@ fn a_restored_store_goes_on_when_a_node_of_the_old_one_returns() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_founder_without_seeds_waits_for_all_members_that_it_expects() {
     after_a_stop(|site| async move {
@@ -207,6 +210,7 @@ fn two_founders_found_nothing() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn members_without_a_founder_are_not_ready_and_name_the_setting_that_counts() {
     after_a_stop(|site| async move {

@@ -80,6 +80,7 @@ async fn back(nodes: &[Cluster]) {
 const STEPS: [Step; 3] = [Step::Add(1), Step::Use(1), Step::Retire(0)];
 
 /// Five nodes take the steps in any order, each its own, and some are started again in between.
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn any_order_of_steps_with_restarts_ends_with_the_new_key_alone_and_cuts_nobody_off() {
     for seed in 0..8 {
@@ -92,6 +93,7 @@ async fn any_order_of_steps_with_restarts_ends_with_the_new_key_alone_and_cuts_n
 
 /// Whether two nodes reach each other depends on the keys of these two alone. So every order of five nodes is one of these for
 /// each pair.
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn all_orders_of_the_steps_of_two_nodes_cut_neither_off() {
     // Bit n says which node takes step n. The orders in which the other node begins are the same with the nodes exchanged.

@@ -121,6 +121,7 @@ fn a_write_that_is_acknowledged_after_a_failed_fsync_survives_a_power_loss() {
     simulation.self_check(0).run(0..4);
 }
 
+#[tier::slow]
 #[test]
 fn new_nodes_that_reach_only_each_other_serve_no_empty_table() {
     let simulation = Simulation::new(|world| async move {
@@ -192,6 +193,7 @@ where
     failure.message
 }
 
+#[tier::slow]
 #[test]
 fn two_quorums_after_nodes_join_in_a_partition_are_found() {
     let failure = failure_without(Rule::FormerHoldersCount, |world| async move {
@@ -204,6 +206,7 @@ fn two_quorums_after_nodes_join_in_a_partition_are_found() {
     assert!(failure.contains("lost write") || failure.contains("replaced value returned"), "{failure}");
 }
 
+#[tier::slow]
 #[test]
 fn unreadable_keys_after_three_leaves_are_found() {
     let failure = failure_without(Rule::SilentAreLeftOut, |world| async move {

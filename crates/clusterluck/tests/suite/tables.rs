@@ -31,6 +31,7 @@ async fn what_a_killed_node_held_is_at_the_others() {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn nothing_is_missed_and_nothing_returns_where_all_holders_of_a_key_are_new() {
     for (copies, old, new) in [(1, 1, 1), (1, 1, 3), (3, 3, 3)] {
@@ -66,6 +67,7 @@ async fn nothing_is_missed_and_nothing_returns_where_all_holders_of_a_key_are_ne
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_member_that_leaves_hands_over_and_one_that_comes_takes_part() {
     let network = MemoryNetwork::new();
@@ -116,6 +118,7 @@ async fn a_table_is_opened_while_a_member_is_dead_or_has_not_opened_it() {
     are_usable(&pets, 40).await;
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn members_come_and_leave_while_another_is_dead() {
     let network = MemoryNetwork::new();

@@ -25,6 +25,7 @@ fn restored<F: Future<Output = sim::Result> + Send + 'static>(
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_backup_outlasts_the_loss_of_each_leader_and_a_split_and_keeps_the_replication_factor() {
     let file = Arc::<Mutex<Vec<u8>>>::default();

@@ -107,6 +107,7 @@ fn an_unchanged_index_answers_throughout_a_rolling_deploy_a_split_and_a_rollback
     });
 }
 
+#[tier::slow]
 #[test]
 fn queries_wait_for_all_states_only_if_the_function_may_have_changed() {
     const KEYS: u32 = 9_000;
@@ -136,6 +137,7 @@ fn queries_wait_for_all_states_only_if_the_function_may_have_changed() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_turn_that_the_old_build_has_prepared_gets_the_entries_of_the_new_one() {
     on_build(1, above(u32::MAX), async |site| {

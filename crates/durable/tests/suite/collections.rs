@@ -395,6 +395,7 @@ fn collections_wait_for_the_version_of_the_store_and_name_the_member_that_holds_
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_full_disk_takes_no_further_entries_and_lets_old_ones_be_dropped() {
     on_build(1, build(kind), |site| async move {

@@ -36,6 +36,7 @@ fn a_fatal_item_is_tried_after_a_minute_and_then_after_an_hour() {
     );
 }
 
+#[tier::slow]
 #[test]
 fn a_long_turn_is_not_blamed_for_graceful_restarts() {
     for nodes in [1, 3] {
@@ -104,6 +105,7 @@ fn setting_a_fatal_reminder_again_does_not_lift_its_hold_and_discarding_it_does(
     );
 }
 
+#[tier::slow]
 #[test]
 fn a_long_turn_is_not_blamed_for_leaders_that_were_only_cut_off() {
     with_kind(

@@ -128,6 +128,7 @@ fn assert_names<T: Debug>(result: Result<T, Error>, words: [&str; 2]) {
     assert!(words.iter().all(|word| text.contains(word)), "{text}");
 }
 
+#[tier::slow]
 #[test]
 fn a_renamed_variant_finds_its_rows_and_they_keep_their_bytes() {
     on_build(1, old_lanes::build(), async |site| {
@@ -150,6 +151,7 @@ fn a_renamed_variant_finds_its_rows_and_they_keep_their_bytes() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_key_with_rows_under_two_names_fails_until_they_are_merged() {
     on_build(1, old_lanes::build(), async |site| {
@@ -165,6 +167,7 @@ fn a_key_with_rows_under_two_names_fails_until_they_are_merged() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn keys_whose_elements_are_swapped_fail_by_name() {
     on_build(1, old_lanes::build(), async |site| {
@@ -186,6 +189,7 @@ fn keys_whose_elements_are_swapped_fail_by_name() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn keys_that_gain_a_wrapper_fail_by_name_until_they_are_rewritten() {
     on_build(1, prices::build(), async |site| {
@@ -206,6 +210,7 @@ fn keys_that_gain_a_wrapper_fail_by_name_until_they_are_rewritten() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_range_of_too_many_decimals_fails_and_the_map_stays_usable() {
     on_build(1, prices::build(), async |site| {
@@ -223,6 +228,7 @@ fn a_range_of_too_many_decimals_fails_and_the_map_stays_usable() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn variants_times_and_reversed_keys_have_their_order_in_a_map_and_an_index() {
     on_build(1, mixed::build(), async |site| {
@@ -243,6 +249,7 @@ fn variants_times_and_reversed_keys_have_their_order_in_a_map_and_an_index() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_map_has_the_order_that_its_keys_define() {
     on_build(1, priorities::build(), async |site| {
@@ -255,6 +262,7 @@ fn a_map_has_the_order_that_its_keys_define() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn ranges_are_called_by_path_with_a_key_that_lacks_partial_ord() {
     on_build(1, lanes::build(), async |site| {
@@ -271,6 +279,7 @@ fn ranges_are_called_by_path_with_a_key_that_lacks_partial_ord() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn any_range_can_ask_for_the_order_of_its_keys() {
     on_build(1, priorities::build(), async |site| {
@@ -315,6 +324,7 @@ impl Tree {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_new_map_deep_in_a_recursive_state_has_the_order_of_its_keys() {
     let build: Build = Arc::new(|app| Ok(app.spawn("trees", Kind::<Tree>::default()).map(drop)?));

@@ -111,6 +111,7 @@ fn a_key_gets_its_state_rows_and_index_entries_back_and_others_keep_their_later_
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_key_with_more_rows_than_a_turn_can_write_changes_in_one_step_or_not_at_all() {
     archived(kind, |store| async move {
@@ -184,6 +185,7 @@ fn the_rows_of_an_interrupted_put_back_are_deleted_also_after_a_restart_or_resto
     });
 }
 
+#[tier::slow]
 #[test]
 fn keys_that_are_read_at_any_moment_of_transactions_agree() {
     archived(kind, |store| async move {

@@ -99,6 +99,7 @@ async fn deliver_after_a_restart(site: &Site) {
     site.world.run_for(20 * SECOND).await;
 }
 
+#[tier::slow]
 #[test]
 fn a_handler_keeps_a_field_that_it_lacks_and_clears_one_that_it_has() {
     on_build(3, program(), async |site| {
@@ -116,6 +117,7 @@ fn a_handler_keeps_a_field_that_it_lacks_and_clears_one_that_it_has() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_message_that_outlives_its_process_clears_a_field_of_its_own_type() {
     on_build(1, program(), async |site| {

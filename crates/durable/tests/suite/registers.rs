@@ -6,6 +6,7 @@ use sim::SECOND;
 use super::notebook::Step::SetRegister;
 use super::notebook::on_nodes;
 
+#[tier::slow]
 #[test]
 fn a_scan_returns_the_keys_of_its_prefix_in_order_over_many_pages() {
     on_nodes(1, |site| async move {

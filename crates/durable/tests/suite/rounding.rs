@@ -64,6 +64,7 @@ fn fits<T: DeserializeOwned>(value: &impl Serialize) -> bool {
     read.inspect_err(|error| assert!(error.to_string().contains("rounded"), "{error}")).is_ok()
 }
 
+#[tier::slow]
 #[test]
 fn a_query_or_a_reader_of_events_rounds_no_number_in_a_tagged_part() {
     on_build(1, program(), async |site| {
@@ -81,6 +82,7 @@ fn a_query_or_a_reader_of_events_rounds_no_number_in_a_tagged_part() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn no_buffered_part_rounds_a_number() {
     fn check<T: DeserializeOwned>(value: &Value, expected: bool) {
@@ -108,6 +110,7 @@ fn no_buffered_part_rounds_a_number() {
     check::<BTreeMap<String, Vec<f32>>>(&json!({"a": [0.1], "b": [0.1, LONG]}), false);
 }
 
+#[tier::slow]
 #[test]
 fn the_last_of_many_variants_rounds_no_number() {
     #[derive(Serialize, Deserialize)]
@@ -123,12 +126,14 @@ fn the_last_of_many_variants_rounds_no_number() {
     assert!(!fits::<Vec<Named>>(&readings));
 }
 
+#[tier::slow]
 #[test]
 fn a_variant_that_has_failed_rounds_nothing() {
     assert!(fits::<Either<(f32, bool), (f64, u8)>>(&(LONG, 1)));
     assert!(fits::<Either<(f32, bool), serde::de::IgnoredAny>>(&(LONG, 1)));
 }
 
+#[tier::slow]
 #[test]
 fn a_decimal_that_reads_a_string_in_postcard_does_not_round_it() {
     #[derive(Serialize, Deserialize, Wire)]
@@ -157,6 +162,7 @@ fn a_decimal_that_reads_a_string_in_postcard_does_not_round_it() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_key_that_sorts_as_a_number_is_not_rounded() {
     fn read<T: DeserializeOwned>(number: impl Serialize) -> Option<T> {

@@ -18,6 +18,7 @@ use sim::{Machine, Nodes, SECOND, Simulation, World};
 
 use super::node::{self, Builder};
 
+#[tier::slow]
 #[test]
 fn keys_that_are_locked_in_two_orders_deadlock() {
     needs(Rule::LockInOrder, 3, "every transaction commits", |scene| async move {
@@ -46,11 +47,13 @@ fn a_decision_that_ignores_a_failed_prepare_commits_half() {
     needs(Rule::AwaitPrepares, 3, "not atomic", lose_turns_before_their_prepare);
 }
 
+#[tier::slow]
 #[test]
 fn a_leader_that_prepares_a_turn_which_it_has_not_run_commits_half() {
     needs(Rule::FencePrepares, 3, "not atomic", lose_turns_before_their_prepare);
 }
 
+#[tier::slow]
 #[test]
 fn a_new_leader_that_serves_a_prepared_key_loses_a_write() {
     needs(Rule::RelockPrepared, 3, "lists diverge", |scene| async move {
@@ -65,6 +68,7 @@ fn a_new_leader_that_serves_a_prepared_key_loses_a_write() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_prepared_key_that_gives_up_by_itself_commits_half() {
     needs(Rule::AwaitDecision, 3, "not atomic", |scene| async move {
@@ -74,6 +78,7 @@ fn a_prepared_key_that_gives_up_by_itself_commits_half() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_decision_that_no_quorum_has_is_carried_out_twice() {
     needs(Rule::ConfirmDecisions, 5, "applied twice", |scene| async move {
@@ -103,6 +108,7 @@ fn a_decision_that_is_forgotten_early_commits_half() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_refusal_that_no_quorum_confirms_shows_a_write_that_never_was() {
     needs(Rule::ConfirmRefusals, 5, "not serializable", |scene| async move {
@@ -117,6 +123,7 @@ fn a_refusal_that_no_quorum_confirms_shows_a_write_that_never_was() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_retried_transaction_without_a_receipt_takes_effect_twice() {
     needs(Rule::Receipts, 3, "applied twice", |scene| async move {
@@ -164,6 +171,7 @@ fn a_reply_before_the_commit_loses_a_write() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_shard_that_forgets_what_it_has_received_doubles_a_message() {
     needs(Rule::DeliverOnce, 5, "a message arrives once", |scene| async move {

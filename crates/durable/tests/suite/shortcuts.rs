@@ -94,6 +94,7 @@ impl Site {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_direct_message_never_overtakes_one_in_the_outbox_also_through_splits() {
     on_relays(sharing, async |site, _| {

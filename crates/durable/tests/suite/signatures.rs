@@ -285,6 +285,7 @@ fn a_register_that_is_too_large_for_names_keeps_its_value() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_messages_of_a_turn_with_too_many_names_are_read_rightly_or_wait() {
     on_build(1, unsigned::build(ACCOUNTS), async |site| {

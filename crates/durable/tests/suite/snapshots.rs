@@ -16,6 +16,7 @@ async fn leader(site: &Site) -> String {
     site.with(async |store| store.status().unwrap().shards[0].leader.clone().unwrap().to_string()).await
 }
 
+#[tier::slow]
 #[test]
 fn a_replica_catches_up_although_more_is_written_during_its_snapshot_than_the_journal_keeps() {
     in_a_world(|world| async move {

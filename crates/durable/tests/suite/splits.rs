@@ -120,6 +120,7 @@ async fn fill(store: &Store) {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_listing_has_each_key_once() {
     needs(Rule::HideForeignRows, |site| async move {
@@ -155,6 +156,7 @@ fn a_cursor_from_before_a_split_gets_each_later_event_once() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_stream_keeps_its_events_when_its_store_stops_growing_and_splits() {
     in_a_world(|world| async move {
@@ -179,6 +181,7 @@ fn a_stream_keeps_its_events_when_its_store_stops_growing_and_splits() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn events_after_a_split_have_new_ids() {
     needs(Rule::InheritCounters, |site| async move {
@@ -199,6 +202,7 @@ fn events_after_a_split_have_new_ids() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_consumer_that_lags_at_a_split_gets_each_event_once() {
     needs(Rule::SkipForeignEvents, |site| async move {
@@ -253,16 +257,19 @@ async fn messages_arrive_in_order(site: Site) -> bool {
 
 const SENT: u32 = 150;
 
+#[tier::slow]
 #[test]
 fn a_message_for_a_child_does_not_overtake_one_for_its_parent() {
     needs(Rule::OlderMessagesFirst, messages_arrive_in_order);
 }
 
+#[tier::slow]
 #[test]
 fn a_message_of_a_child_does_not_overtake_one_that_its_key_sent_before_the_split() {
     needs(Rule::SplitWhenQuiet, messages_arrive_in_order);
 }
 
+#[tier::slow]
 #[test]
 fn a_paused_shard_delivers_its_own_messages_while_many_reads_wait() {
     in_a_world(|world| async move {
@@ -298,6 +305,7 @@ fn a_paused_shard_delivers_its_own_messages_while_many_reads_wait() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn contended_transactions_let_shards_split_within_seconds() {
     let test = |world: sim::World| async move {
@@ -351,6 +359,7 @@ async fn assert_blocked_without_a_pause(store: &Store) {
     assert!(obstacle.contains("waits for other shards"), "{obstacle}");
 }
 
+#[tier::slow]
 #[test]
 fn a_split_that_waits_for_a_transaction_does_not_pause_its_shard() {
     in_a_world(|world| async move {

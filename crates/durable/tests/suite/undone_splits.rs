@@ -188,6 +188,7 @@ fn a_key_whose_transaction_ran_in_the_child_is_left_to_an_operator() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_watch_reports_the_gap_and_goes_on() {
     in_a_world(|world| async move {

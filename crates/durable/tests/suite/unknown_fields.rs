@@ -176,6 +176,7 @@ fn names_the_field(error: &Error) -> bool {
     matches!(error, Error::RolledBack { reason } if reason.contains("`limit`"))
 }
 
+#[tier::slow]
 #[test]
 fn each_way_to_set_a_register_keeps_a_newer_field() {
     with_store(|store| async move {
@@ -190,6 +191,7 @@ fn each_way_to_set_a_register_keeps_a_newer_field() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_register_keeps_nested_fields_beside_decimals_and_drops_the_entries_of_a_map() {
     with_store(|store| async move {
@@ -201,6 +203,7 @@ fn a_register_keeps_nested_fields_beside_decimals_and_drops_the_entries_of_a_map
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_writer_of_a_flattened_value_merges_it_once_under_its_idempotency_key() {
     with_store(|store| async move {
@@ -212,6 +215,7 @@ fn the_writer_of_a_flattened_value_merges_it_once_under_its_idempotency_key() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_node_with_the_type_of_a_handler_or_transaction_merges_its_flattened_value() {
     with_declared::<Flat, _>(|store| async move {
@@ -224,6 +228,7 @@ fn a_node_with_the_type_of_a_handler_or_transaction_merges_its_flattened_value()
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_transaction_merges_the_flattened_values_of_undeclared_registers_once() {
     with_store(|store| async move {
@@ -243,6 +248,7 @@ fn a_transaction_merges_the_flattened_values_of_undeclared_registers_once() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_write_over_a_very_deep_value_erases_no_field() {
     with_store(|store| async move {
@@ -262,6 +268,7 @@ fn a_write_over_a_very_deep_value_erases_no_field() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_node_that_declares_another_type_merges_with_that_of_the_handler() {
     let test = |store: Store| async move {
@@ -275,6 +282,7 @@ fn a_node_that_declares_another_type_merges_with_that_of_the_handler() {
     with_declared::<Old<u8>, _>(test);
 }
 
+#[tier::slow]
 #[test]
 fn a_transaction_or_turn_with_no_room_for_names_erases_no_field() {
     with_store(|store| async move {
@@ -289,6 +297,7 @@ fn a_transaction_or_turn_with_no_room_for_names_erases_no_field() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_register_that_is_stored_without_names_keeps_a_newer_field() {
     with_store(|store| async move {
@@ -299,6 +308,7 @@ fn a_register_that_is_stored_without_names_keeps_a_newer_field() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_nested_struct_with_another_number_inherits_nothing() {
     with_store(|store| async move {
@@ -310,6 +320,7 @@ fn a_nested_struct_with_another_number_inherits_nothing() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_value_under_a_key_may_change_all_its_numbers() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -335,6 +346,7 @@ fn a_value_under_a_key_may_change_all_its_numbers() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn nothing_returns_that_a_writer_of_the_same_type_has_removed() {
     #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -368,6 +380,7 @@ fn nothing_returns_that_a_writer_of_the_same_type_has_removed() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_register_that_may_be_replaced_inherits_nothing() {
     with_store(|store| async move {
@@ -380,6 +393,7 @@ fn a_register_that_may_be_replaced_inherits_nothing() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_row_that_may_be_replaced_inherits_nothing() {
     on_build(1, program::<NewOffice>(), async |site| {
@@ -393,6 +407,7 @@ fn a_row_that_may_be_replaced_inherits_nothing() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_row_of_numbers_keeps_a_newer_field_only_if_its_turn_has_read_it() {
     on_build(1, program::<NewOffice>(), async |site| {
@@ -412,6 +427,7 @@ fn a_row_of_numbers_keeps_a_newer_field_only_if_its_turn_has_read_it() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_row_that_is_read_and_then_gets_another_text_inherits_nothing() {
     on_build(1, program::<NewOffice>(), async |site| {
@@ -424,6 +440,7 @@ fn a_row_that_is_read_and_then_gets_another_text_inherits_nothing() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_last_write_of_a_turn_with_many_outlines_erases_no_field() {
     with_store(|store| async move {
@@ -438,6 +455,7 @@ fn the_last_write_of_a_turn_with_many_outlines_erases_no_field() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_last_write_of_a_turn_with_many_signatures_shows_its_fields_to_another_type() {
     with_store(|store| async move {
@@ -448,6 +466,7 @@ fn the_last_write_of_a_turn_with_many_signatures_shows_its_fields_to_another_typ
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_value_whose_outline_does_not_fit_erases_no_field() {
     with_store(|store| async move {
@@ -463,6 +482,7 @@ fn a_value_whose_outline_does_not_fit_erases_no_field() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_value_that_fills_a_call_erases_no_field() {
     with_store(|store| async move {
@@ -473,6 +493,7 @@ fn a_value_that_fills_a_call_erases_no_field() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_random_default_of_a_register_stays_once_it_is_read() {
     #[derive(Debug, PartialEq, Serialize, Deserialize, Wire)]
@@ -494,6 +515,7 @@ fn a_random_default_of_a_register_stays_once_it_is_read() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn below_version_4_a_register_is_written_as_0_1_4_reads_it() {
     in_a_world(|world| async move {

@@ -139,6 +139,7 @@ fn keeps_or_rejects(place: Place, accepted: usize) {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_state_row_or_event_takes_the_form_that_keeps_its_variant() {
     for place in [Place::State, Place::Row, Place::Event] {
@@ -146,6 +147,7 @@ fn a_state_row_or_event_takes_the_form_that_keeps_its_variant() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_register_message_or_reminder_keeps_its_variant_or_is_rejected() {
     for place in [Place::Register, Place::Message, Place::Reminder] {
@@ -153,6 +155,7 @@ fn a_register_message_or_reminder_keeps_its_variant_or_is_rejected() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn an_argument_or_reply_that_would_be_another_variant_changes_nothing() {
     on_build(1, program(), async |site| {
@@ -171,6 +174,7 @@ fn an_argument_or_reply_that_would_be_another_variant_changes_nothing() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_marked_text_is_rejected_only_by_a_string_that_precedes_its_variant() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -241,6 +245,7 @@ macro_rules! build {
 build!(id_first, Either<Uuid, String>);
 build!(name_first, Either<String, Uuid>);
 
+#[tier::slow]
 #[test]
 fn a_build_with_reordered_variants_does_not_read_a_stored_id_as_a_name() {
     use id_first::ShopMethods as _;
@@ -284,6 +289,7 @@ impl Till {
     }
 }
 
+#[tier::slow]
 #[test]
 fn the_later_of_two_variants_of_one_type_is_no_argument_reply_or_state() {
     let program: Build = Arc::new(|app| Ok(app.spawn("tills", Kind::<Till>::default()).map(drop)?));
@@ -301,6 +307,7 @@ fn the_later_of_two_variants_of_one_type_is_no_argument_reply_or_state() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_decimal_does_not_round_a_small_float() {
     fn read<T: Serialize + serde::de::DeserializeOwned>(float: f64) -> Option<T> {
@@ -315,6 +322,7 @@ fn a_decimal_does_not_round_a_small_float() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_decimal_does_not_round_a_long_text() {
     fn read<T: Serialize + serde::de::DeserializeOwned>(text: &str) -> Option<T> {
@@ -339,6 +347,7 @@ fn a_decimal_does_not_round_a_long_text() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_variant_deep_in_a_row_or_a_value_of_a_workflow_is_kept_or_rejected() {
     #[derive(Serialize, Deserialize)]
@@ -370,6 +379,7 @@ impl Moving {
     }
 }
 
+#[tier::slow]
 #[test]
 fn draining_a_map_rounds_no_number() {
     use long_floats::ShopMethods as _;

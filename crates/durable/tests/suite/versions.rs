@@ -77,6 +77,7 @@ fn the_version_rises_only_when_every_node_with_a_replica_is_up_and_allows_it() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_replication_factor_changes_while_calls_go_on() {
     on_nodes(5, |site| async move {
@@ -134,6 +135,7 @@ fn an_impossible_replication_factor_is_refused() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn shards_that_grow_to_their_replication_factor_delete_none_of_their_new_replicas() {
     const DELETED: &str = "a replica outside its membership is deleted";

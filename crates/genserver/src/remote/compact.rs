@@ -397,6 +397,7 @@ mod tests {
     }
 
     proptest! {
+        #[tier::slow]
         #[test]
         fn the_bytes_are_those_of_postcard(
             scalars: (bool, u8, u16, i32, u64, u128, f64, ()),

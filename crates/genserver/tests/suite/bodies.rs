@@ -48,6 +48,7 @@ impl HandleCall<Sparse> for Filler {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_reply_over_the_limit_was_carried_out_and_is_lost() {
     on_each_network(|network| async move {

@@ -137,6 +137,7 @@ async fn calls_of_every_ending(a: &TestNode, b: &TestNode, each: u64) {
     lab.cast(Release(0)).await.expect("there is room");
 }
 
+#[tier::slow]
 #[test]
 fn a_hundred_thousand_calls_of_every_ending_between_nodes_leave_nothing() {
     on_each_network(|network| async move {

@@ -205,6 +205,7 @@ impl HandleCall<Carry> for Porter {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_hundred_thousand_calls_of_every_ending_leave_nothing() {
     let porter = System::local().spawn("porter", Porter::default()).mailbox(2).await.unwrap();

@@ -58,6 +58,7 @@ fn ip() -> IpAddr {
     [10, 0, 0, 1].into()
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn bytes_that_are_valid_text_stay_bytes() {
     for bytes in [&b"\xFF"[..], b"", b"a", b"\x01\x02\x03"].map(Bytes::from_static) {
@@ -68,6 +69,7 @@ async fn bytes_that_are_valid_text_stay_bytes() {
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_variant_that_an_earlier_one_would_take_is_rejected() {
     is_rejected(Second::<String, _>(ip()));
@@ -80,6 +82,7 @@ async fn a_variant_that_an_earlier_one_would_take_is_rejected() {
     is_rejected(Tagged::One { of: Some(vec![First("a".to_owned()), Second(ip())]) });
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn the_data_decides_whether_a_variant_is_rejected() {
     arrives(Second::<u8, _>(256_u64));
@@ -92,6 +95,7 @@ async fn the_data_decides_whether_a_variant_is_rejected() {
     is_rejected(Plan::Other("Free".to_owned()));
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_type_may_tidy_its_data_beside_an_untagged_enum() {
     fn not_blank<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
@@ -104,6 +108,7 @@ async fn a_type_may_tidy_its_data_beside_an_untagged_enum() {
     assert_eq!(sent(value(Some(String::new()))), Ok(value(None)));
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_some_of_none_arrives_or_is_rejected() {
     fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
@@ -119,6 +124,7 @@ async fn a_some_of_none_arrives_or_is_rejected() {
     assert!(sent(Patch(Some(None))).is_err());
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn fields_that_are_read_in_another_order_are_not_swapped() {
     types! {
@@ -133,6 +139,7 @@ async fn fields_that_are_read_in_another_order_are_not_swapped() {
     arrives(Transfer { from: 1, to: 2 });
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_number_is_not_rounded_in_a_tagged_enum() {
     fn changed<T: Sample>(of: impl Sample) -> Option<T> {
@@ -147,18 +154,21 @@ async fn a_number_is_not_rounded_in_a_tagged_enum() {
     assert_eq!(changed::<(f32, f64)>((0.1_f64, 1_u64 << 40)), Some((0.1, 2_f64.powi(40))));
 }
 
+#[tier::slow]
 #[test]
 fn an_integer_fits_a_float_only_exactly() {
     assert_eq!(read::<f32>(&123_456_790), None);
     assert_eq!(read::<f32>(&f64::from(0.1_f32)), Some(0.1));
 }
 
+#[tier::slow]
 #[test]
 fn two_text_keys_do_not_become_one_number() {
     assert_eq!(read::<BTreeMap<u8, u8>>(&BTreeMap::from([("7", 1), ("007", 2)])), None);
     assert_eq!(read(&BTreeMap::from([("7", 1)])), Some(BTreeMap::from([(7, 1)])));
 }
 
+#[tier::slow]
 #[test]
 fn a_reader_rejects_an_item_that_a_later_variant_has_written() {
     types! {
@@ -181,6 +191,7 @@ fn a_reader_rejects_an_item_that_a_later_variant_has_written() {
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn the_later_of_two_variants_of_one_type_is_rejected_at_any_depth() {
     types! {
@@ -213,6 +224,7 @@ async fn the_later_of_two_variants_of_one_type_is_rejected_at_any_depth() {
     assert!(!is_accepted(Contact::Home { city: 1 }, WithoutEq::Points(1)));
 }
 
+#[tier::slow]
 #[test]
 fn earlier_messages_of_one_shape_do_not_hide_another_variant() {
     fn is_sent<T: Sample>(of: T) -> bool {

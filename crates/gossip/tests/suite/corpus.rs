@@ -24,6 +24,7 @@ fn every_committed_input_is_read_or_refused() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn so_is_what_is_one_byte_away() {
     for (target, decode) in decoders::ALL {

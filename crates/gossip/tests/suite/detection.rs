@@ -29,6 +29,7 @@ fn nobody_is_down_in_vain_where_a_fifth_of_the_packets_is_lost() {
 }
 
 /// What is told of a member that is down must not keep those that handle little so busy that they are held for down, too.
+#[tier::slow]
 #[test]
 fn slow_nodes_are_not_told_more_than_they_can_handle() {
     let measured = hold(300, 10_000.0, |trial| trial.slow(10));
@@ -37,6 +38,7 @@ fn slow_nodes_are_not_told_more_than_they_can_handle() {
 }
 
 /// An hour of what `cargo xtask deep liveness` does for days.
+#[tier::slow]
 #[test]
 fn nobody_is_removed_in_vain_and_who_died_is() {
     let soak = Soak::run(26, 1, 1);

@@ -38,11 +38,13 @@ fn an_insert_in_a_ring_of_ten() {
     hold(10, 40, 5, 12_000);
 }
 
+#[tier::slow]
 #[test]
 fn an_insert_in_a_ring_of_a_hundred() {
     hold(100, 8, 14, 100_000);
 }
 
+#[tier::slow]
 #[test]
 fn a_hundred_that_meet_one_at_once_know_all_within_five_seconds() {
     let spread = Fleet::strangers(100, 1, 7).bootstrap().expect("all know all");

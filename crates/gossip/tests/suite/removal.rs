@@ -87,6 +87,7 @@ fn only_the_majority_removes_and_the_minority_says_that_it_is_one() {
 }
 
 /// Members come back one after the other when a partition heals: the first to do so make a majority of those that are there.
+#[tier::slow]
 #[test]
 fn halves_that_find_each_other_again_remove_nobody() {
     for seed in 0..30 {
@@ -116,6 +117,7 @@ fn a_member_that_never_came_makes_no_majority() {
 }
 
 /// The smaller side holds the greater for down, and says so when it is back.
+#[tier::slow]
 #[test]
 fn a_partition_that_heals_makes_nobody_doubt_its_own_side() {
     for seed in 0..30 {

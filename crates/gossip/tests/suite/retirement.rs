@@ -193,6 +193,7 @@ fn an_actor_ends_with_its_ring() -> Result {
 }
 
 /// Each tells one partner a second what it has on disk: hearing it from all of fifty themselves takes over three minutes.
+#[tier::slow]
 #[test]
 fn a_tombstone_is_collected_everywhere_within_a_minute() -> Result {
     let mut world = World::new(5);

@@ -110,6 +110,7 @@ async fn nobody_is_suspected_while_links_are_full_of_large_messages() {
     nobody_is_suspected_while_links_are_full_of(256 * 1_024).await;
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn nobody_is_suspected_while_links_are_full_of_small_messages() {
     nobody_is_suspected_while_links_are_full_of(512).await;

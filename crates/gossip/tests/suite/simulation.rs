@@ -27,6 +27,7 @@ fn simultaneous_meets_of_ten_nodes_end_in_one_ring() {
     assert_eq!(run(Story::SimultaneousMeets, 10, 0..12).divergences, 0);
 }
 
+#[tier::slow]
 #[test]
 fn five_nodes_agree_within_a_second() {
     for story in [Story::ChainedMeets, Story::SimultaneousMeets, Story::ConcurrentInserts] {
@@ -73,6 +74,7 @@ fn nodes_that_rejoin_whenever_they_start_lose_nothing() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn nothing_comes_back_when_the_tombstones_are_gone() {
     let report = run(Story::LongStorm, 6, 0..40);
@@ -83,6 +85,7 @@ fn nothing_comes_back_when_the_tombstones_are_gone() {
 }
 
 /// The oracle can tell: these rules are missed by some of the first long storms.
+#[tier::slow]
 #[test]
 fn storms_miss_a_rule_that_nobody_keeps() {
     for (rule, seed) in MISSED {

@@ -101,6 +101,7 @@ fn empty(slots: usize) -> Points {
 proptest! {
     #![proptest_config(config())]
 
+    #[tier::slow]
     #[test]
     fn any_positions_are_found_as_in_a_sorted_list(steps in steps(6), tokens in vec(position(), 20)) {
         let (mut points, mut model) = (empty(6), Model::new());
@@ -114,6 +115,7 @@ proptest! {
         check(&built(&reversed, 6), &model, &tokens, ONE_IN);
     }
 
+    #[tier::slow]
     #[test]
     fn slots_of_four_bytes_are_found_as_those_of_two(steps in steps(6), tokens in vec(position(), 20)) {
         const FIRST: Slot = 70_000;
@@ -129,6 +131,7 @@ proptest! {
         check(&points, &model, &tokens, 1);
     }
 
+    #[tier::slow]
     #[test]
     fn a_relabelled_member_keeps_its_points(runs in vec(vec(position(), 0..40), 3)) {
         let mut model = Model::new();

@@ -33,6 +33,7 @@ fn a_hundred_nodes_are_as_even_as_random_points() {
 }
 
 /// Fewer sets than the hundred that `cargo xtask bench hashring` takes: a build without optimisation is slow.
+#[tier::slow]
 #[test]
 fn a_thousand_nodes_are_as_even_as_random_points() {
     assert_near_theory(1_000, 20, 1.2764);

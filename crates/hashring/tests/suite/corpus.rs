@@ -25,6 +25,7 @@ fn every_committed_input_holds() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn so_does_a_snapshot_one_byte_away() {
     for input in inputs("snapshot") {

@@ -251,6 +251,7 @@ fn a_removal_that_empties_most_of_a_wide_ring_leaves_its_owners() {
 }
 
 #[cfg(not(miri))]
+#[tier::slow]
 #[test]
 fn ten_million_points_are_sorted_changed_and_found() {
     let nodes = (0..160_u64).map(|id| NodeSpec::new(id).weight(62_500));
@@ -356,6 +357,7 @@ fn ids_crafted_to_crowd_their_points_are_placed_all_the_same() {
 
 // As many steps as points, where a walk along equal points for each of them would take a billion.
 #[cfg(not(miri))]
+#[tier::slow]
 #[test]
 fn ids_crafted_to_have_all_points_at_one_position_cost_what_others_do() {
     let crafted = |number| NodeSpec::new(Node(number)).weight(WEIGHT_MAX);

@@ -66,6 +66,7 @@ fn a_log_resumes_at_its_last_id_and_reports_a_gap() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn streams_and_waits_are_bounded_in_number_and_in_time() {
     on_node(async |node, _| {

@@ -24,6 +24,7 @@ fn without_a_rule_a_key_runs_twice_or_loses_its_state() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn owners_that_start_at_once_let_callers_of_new_keys_wait_less() {
     let wait_us = |change: fn(Scenario) -> Scenario| {

@@ -353,6 +353,7 @@ async fn only_its_own_key_waits_for_an_asynchronous_snapshot_or_merge() {
     assert!(begun.elapsed() >= SECOND);
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn keys_that_move_often_leave_nothing_behind() {
     let nodes = nodes(["a", "b"]).await;

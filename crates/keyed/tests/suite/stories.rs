@@ -24,6 +24,7 @@ fn a_killed_node_takes_only_its_own_keys_along() {
     assert!(report.lost > 0, "{report}");
 }
 
+#[tier::slow]
 #[test]
 fn keys_that_ran_on_both_sides_of_a_partition_are_merged() {
     let report = run(Story::Opinions);

@@ -47,6 +47,7 @@ async fn nodes_that_were_started_with_the_new_list_become_voters() {
     assert_eq!(answering(&nodes[2].open(&VOTERS).await.unwrap()).await, VOTERS);
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_change_whose_leader_dies_at_any_step_ends_in_the_old_or_the_new_voters() {
     let mut outcomes = std::collections::BTreeSet::new();

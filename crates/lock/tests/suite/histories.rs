@@ -191,6 +191,7 @@ async fn history(seed: u64) -> u32 {
     grants.lock().unwrap().granted
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn grants_are_linearizable_whatever_happens_to_the_voters() {
     let mut granted = 0;

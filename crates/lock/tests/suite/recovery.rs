@@ -15,6 +15,7 @@ async fn recover(nodes: &[Node], voters: &[&str], above: u64) -> Result<u64, Rec
     nodes[0].service.recover(&Voters::new(voters).unwrap(), &members, above).await
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn tokens_and_exclusion_survive_although_the_only_survivor_missed_the_last_grants() {
     let network = MemoryNetwork::new();

@@ -172,6 +172,7 @@ async fn patient_voters_keep_a_leader_that_stalls_for_longer() {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_short_lease_outlasts_a_silent_leader_while_other_requests_wait_in_line() {
     for phase in 0..10 {

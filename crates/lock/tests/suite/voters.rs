@@ -120,6 +120,7 @@ async fn a_voter_without_its_disk_comes_back_as_another_one() {
     assert!(next.token() > lock.token());
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_holder_finds_the_voters_although_all_were_replaced_and_stopped_between_two_renewals() {
     let network = MemoryNetwork::new();

@@ -215,6 +215,7 @@ mod tests {
         replay("netkernel_handshake", handshake);
     }
 
+    #[tier::slow]
     #[test]
     fn inputs_of_the_handshake_of_tls() {
         let folder = certificates::Authority::new().folder(&["fuzz"]);

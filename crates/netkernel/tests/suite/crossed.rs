@@ -150,6 +150,7 @@ impl Listener for Hears {
 }
 
 /// Two kernels that start at about the same moment, some way apart, and cast to each other from the first moment on.
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn nodes_that_start_together_keep_the_link_that_came_up_first() {
     let starts: u64 = 100;

@@ -9,6 +9,7 @@ use crate::common::{SECOND, id, node, server, settle, small};
 
 const MIB: usize = 1 << 20;
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_crowd_of_casters_at_one_full_server_has_a_window_each_and_loses_nothing() {
     let network = MemoryNetwork::new();
@@ -64,6 +65,7 @@ async fn a_crowd_of_casters_at_one_full_server_has_a_window_each_and_loses_nothi
 }
 
 /// Six senders of large casts keep the mailbox full, and thirty of small ones have their turns all the same.
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn no_caster_of_a_crowd_starves_whatever_its_casts_are() {
     let network = MemoryNetwork::new();

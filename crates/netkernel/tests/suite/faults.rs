@@ -262,6 +262,7 @@ async fn a_future_dropped_at_any_await_leaks_nothing() {
     a.echo(&b, "still").await.unwrap();
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn fifty_nodes_that_connect_at_once_keep_one_session_per_pair() {
     let network = MemoryNetwork::new();

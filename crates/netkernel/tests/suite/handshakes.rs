@@ -81,6 +81,7 @@ async fn a_listener_that_fails_is_asked_ten_times_a_second_and_works_again_when_
 
 /// A member under the id of a node that is connected, and takes its time to say that it lives: from as many hosts as it
 /// takes for no limit of one of them to matter.
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn namesakes_of_a_slow_node_do_not_keep_a_good_peer_out() {
     let network = MemoryNetwork::new();

@@ -44,6 +44,7 @@ async fn a_session_knows_its_round_trip_be_it_idle_or_busy() {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn heartbeats_of_any_times_end_no_session() {
     let times = [Duration::from_millis(20), SECOND, Duration::MAX / 2, Duration::MAX];

@@ -157,6 +157,7 @@ impl Numbers {
 /// Casts of all sizes over a slow line, while both ends dial, become later runs of themselves, and the connections break. Each
 /// cast arrives or is counted as lost where it was sent. No window stays shut, and one session is left. Casts under way when a
 /// closed session breaks are told by `Down` alone, so the count begins anew then.
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn nothing_is_lost_without_a_word_whatever_becomes_of_the_sessions() {
     let mut counted = [0; 2];

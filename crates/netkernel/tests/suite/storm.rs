@@ -40,6 +40,7 @@ fn quick(network: &MemoryNetwork, name: &str) -> Builder {
     config(network, name, 1).backoff(SECOND / 1_000, SECOND / 1_000)
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_arrives_is_in_order_and_never_twice() {
     let network = MemoryNetwork::new();
@@ -113,6 +114,7 @@ impl Dispatch for Counting {
     }
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_is_executed_at_most_once_and_its_error_tells_the_truth() {
     let network = MemoryNetwork::new();

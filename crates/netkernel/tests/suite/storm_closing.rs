@@ -163,6 +163,7 @@ impl End {
     }
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread", worker_threads = 6)]
 async fn links_that_are_closed_under_load_are_told_as_they_are_and_leave_nothing_behind() {
     let network = MemoryNetwork::new();

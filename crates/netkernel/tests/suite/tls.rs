@@ -402,6 +402,7 @@ async fn a_peer_that_stops_in_the_middle_of_any_step_holds_no_place() {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_changed_byte_of_a_handshake_gains_nothing() {
     let (network, authority) = (MemoryNetwork::new(), Authority::new());

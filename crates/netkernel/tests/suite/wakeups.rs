@@ -28,6 +28,7 @@ impl Numbers {
 
 /// Casts and calls, small and in pieces, of several tasks, to a peer for which next to nothing may wait while it is away.
 /// Meanwhile either end dials further sessions, and every now and then the connections break.
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn nothing_waits_for_a_clock_while_sessions_are_replaced_and_lost() {
     for seed in 0..30 {

@@ -85,6 +85,7 @@ fn a_replica_confirms_a_leader_only_until_it_votes_for_another_or_closes() {
     assert!(!machine.follows(elected));
 }
 
+#[tier::slow]
 #[test]
 fn a_power_loss_at_any_step_loses_nothing_that_was_flushed() {
     let volume = Volume::new(1);
@@ -129,6 +130,7 @@ fn a_power_loss_while_the_database_takes_a_full_log_loses_nothing() {
     assert_atomic(&volume, 256, Some(257), || append(&disk, &machine, 257));
 }
 
+#[tier::slow]
 #[test]
 fn a_power_loss_during_a_restart_loses_nothing() {
     let volume = Volume::new(8);

@@ -116,6 +116,7 @@ fn a_power_loss_while_files_are_set_aside_leaves_a_folder_that_is_damaged_or_emp
     assert_eq!(names(), ["journal.redb", "journal.wal", "state.redb"]);
 }
 
+#[tier::slow]
 #[test]
 fn a_rewrite_returns_space_and_keeps_concurrent_writes_and_snapshots() {
     let volume = Volume::new(4);

@@ -122,6 +122,7 @@ fn a_reply_carries_its_leaders_stamp() {
     needs(Rule::StampReplies, a_later_write_is_never_restored_alone);
 }
 
+#[tier::slow]
 #[test]
 fn stamps_rise_although_the_clocks_go_back_across_a_restart() {
     needs(Rule::StampsRise, |world, settings| async move {
@@ -172,6 +173,7 @@ fn a_write_can_be_restored_within_ten_seconds_although_the_other_shard_is_idle()
     });
 }
 
+#[tier::slow]
 #[test]
 fn an_idle_store_uploads_once_a_minute_for_each_shard() {
     in_a_world(|world| async move {

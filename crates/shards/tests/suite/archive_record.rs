@@ -131,6 +131,7 @@ fn a_node_without_its_mount_uploads_nothing_and_reports_that_at_once() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn an_operator_begins_anew_after_the_archive_is_lost() {
     for is_held_at_3 in [false, true] {
@@ -166,6 +167,7 @@ fn after_a_switch_no_node_uploads_to_the_old_archive() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_switch_ends_a_running_merge_of_the_old_archive() {
     in_a_world(|world| async move {
@@ -189,6 +191,7 @@ fn a_switch_ends_a_running_merge_of_the_old_archive() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_setting_that_is_lost_on_all_nodes_is_reported_until_an_operator_confirms_it() {
     in_a_world(|world| async move {
@@ -223,6 +226,7 @@ fn an_upgraded_store_records_only_an_archive_that_it_has_used() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_restored_store_does_not_inherit_the_record() {
     in_a_world(|world| async move {

@@ -65,6 +65,7 @@ async fn rows_at(objects: &MemoryObjects, time: SystemTime) -> PastRows {
     objects.archive().history().await.unwrap().rows(time, &all).await.unwrap()
 }
 
+#[tier::slow]
 #[test]
 fn the_nodes_merge_old_segments_and_keep_their_points() {
     in_a_world(|world| async move {
@@ -89,6 +90,7 @@ fn the_nodes_merge_old_segments_and_keep_their_points() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_nodes_report_a_damaged_object_until_it_is_deleted() {
     in_a_world(|world| async move {
@@ -110,6 +112,7 @@ fn the_nodes_report_a_damaged_object_until_it_is_deleted() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_damaged_object_gets_its_shard_one_new_image() {
     for kind in ["/data-", "/log-"] {
@@ -131,6 +134,7 @@ fn a_damaged_object_gets_its_shard_one_new_image() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn the_nodes_report_an_object_for_as_long_as_it_cannot_be_read() {
     in_a_world(|world| async move {
@@ -182,6 +186,7 @@ fn a_folder_that_is_too_full_for_uploads_is_still_merged() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_point_after_a_split_stays_when_a_recovery_undoes_that_and_the_shard_splits_again() {
     in_a_world(|world| async move {

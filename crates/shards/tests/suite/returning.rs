@@ -179,11 +179,13 @@ async fn lose_recover_and_return(world: World) -> sim::Result {
     cluster.check(&cluster.write().await?).await
 }
 
+#[tier::slow]
 #[test]
 fn removed_members_that_return_revive_no_split() {
     Simulation::new(lose_recover_and_return).run(0..24);
 }
 
+#[tier::slow]
 #[test]
 fn an_undone_child_serves_nobody_and_keeps_its_rows_until_all_members_answer() {
     in_a_world(|world| async move {
@@ -218,6 +220,7 @@ fn an_undone_child_serves_nobody_and_keeps_its_rows_until_all_members_answer() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_old_quorum_of_a_recovered_shard_serves_nobody_while_the_new_one_has_no_leader() {
     in_a_world(|world| async move {

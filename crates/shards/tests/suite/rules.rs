@@ -54,6 +54,7 @@ fn no_reply_rests_on_an_entry_that_has_failed() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_new_leader_sees_the_last_write_of_the_old_one() {
     needs(Rule::BarrierEntry, |world, settings| async move {

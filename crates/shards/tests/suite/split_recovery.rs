@@ -84,6 +84,7 @@ impl Site {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_recovery_at_any_moment_of_a_split_keeps_every_key_and_can_split_again() {
     for delay_ms in [10, 40, 80, 120, 160, 200, 300, 1_000] {
@@ -109,6 +110,7 @@ fn a_recovery_at_any_moment_of_a_split_keeps_every_key_and_can_split_again() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_child_that_is_half_copied_gets_its_keys_from_the_parent() {
     in_a_world(|world| async move {

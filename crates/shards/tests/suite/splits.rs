@@ -145,6 +145,7 @@ async fn survives_a_crash(site: &Site, moment: Moment) -> bool {
     has_served && site.try_to_split(&follower, 0, 0).await && site.has_all(&follower, 2).await
 }
 
+#[tier::slow]
 #[test]
 fn a_crash_of_the_leader_at_any_moment_loses_nothing_and_each_rule_is_needed() {
     for rule in
@@ -181,6 +182,7 @@ fn a_growing_store_begins_with_a_shard_for_about_each_member() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_fixed_store_grows_only_when_an_operator_lets_it() {
     in_a_world(|world| async move {
@@ -272,6 +274,7 @@ fn a_split_is_refused_while_a_disk_has_no_room() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_split_is_refused_if_a_follower_would_become_full() {
     in_a_world(|world| async move {

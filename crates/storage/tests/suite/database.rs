@@ -173,6 +173,7 @@ fn insert_in_two_phases(database: &Database, number: u64) {
     write.commit().unwrap();
 }
 
+#[tier::slow]
 #[test]
 fn no_flipped_bit_of_the_header_rolls_back_a_two_phase_commit_after_a_crash() {
     let disk = Disk::new(1);
@@ -191,6 +192,7 @@ fn no_flipped_bit_of_the_header_rolls_back_a_two_phase_commit_after_a_crash() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_crash_during_a_two_phase_commit_or_its_recovery_keeps_all_of_it_or_nothing() {
     let disk = Disk::new(1);

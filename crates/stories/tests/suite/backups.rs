@@ -11,6 +11,7 @@ use stories::harness::{back_up, open};
 
 use super::one_seed::in_a_world;
 
+#[tier::slow]
 #[test]
 fn backups_under_load_restore_into_another_size_with_each_payment_once() {
     let files = Arc::<Mutex<Vec<Vec<u8>>>>::default();

@@ -33,6 +33,7 @@ fn a_reply_before_the_commit_loses_a_write() {
     assert!(failure.contains("not linearizable"), "{failure}");
 }
 
+#[tier::slow]
 #[test]
 fn a_leader_without_an_entry_of_its_own_overwrites_a_turn() {
     let failure = failure_without(Rule::BarrierEntry, World::kill, 700);
@@ -48,6 +49,7 @@ fn a_retry_without_a_receipt_takes_effect_twice() {
     assert!(["not linearizable", "one reply"].iter().any(|text| failure.contains(text)), "{failure}");
 }
 
+#[tier::slow]
 #[test]
 fn a_shard_that_forgets_what_it_has_received_doubles_a_payment() {
     let failure = failure_without(Rule::DeliverOnce, World::reset_connections, 300);

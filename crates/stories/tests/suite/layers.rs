@@ -18,6 +18,7 @@ async fn shop(builder: Builder) -> sim::Result<Table<u64>> {
     Ok(builder.start().await?.table("stock").open().await?)
 }
 
+#[tier::slow]
 #[test]
 fn a_cluster_with_everything_keeps_its_promises_and_repeats_in_another_process() {
     let faults = Faults::only([Fault::Crash, Fault::Partition]);
@@ -27,6 +28,7 @@ fn a_cluster_with_everything_keeps_its_promises_and_repeats_in_another_process()
 }
 
 /// `cargo xtask deep world` runs a thousand seeds twice.
+#[tier::slow]
 #[test]
 fn seeds_repeat_on_another_thread_and_in_another_process() {
     let simulation = Simulation::new(|world| async move {
@@ -56,6 +58,7 @@ fn assert_repeats_in_another_process(digest: u64) {
     assert!(printed.contains(&digest), "{digest} is not in: {printed}");
 }
 
+#[tier::slow]
 #[test]
 fn locks_keep_their_promises_while_the_voters_change_under_faults() {
     let faults = Faults::only([Fault::Kill, Fault::LostDisk, Fault::Partition]);
@@ -77,6 +80,7 @@ fn a_lock_that_is_lost_although_its_holder_reaches_a_quorum_is_found() {
     assert_eq!(report.rule(), "a holder that reaches a quorum keeps its lock");
 }
 
+#[tier::slow]
 #[test]
 fn recovered_tokens_continue_after_the_loss_of_two_disks_and_a_power_loss() {
     const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
@@ -159,6 +163,7 @@ fn a_power_loss_loses_no_write_unless_the_disks_lie() {
     assert_eq!(outage(true).try_run(0..20).unwrap_err().rule(), "lost write");
 }
 
+#[tier::slow]
 #[test]
 fn real_nodes_repeat_unless_they_read_the_real_clock_or_real_random_numbers() {
     let simulation = Simulation::new(|world| async move {
@@ -197,6 +202,7 @@ fn the_nemesis_finds_that_a_keyed_server_with_its_state_in_a_table_rolls_back() 
     assert_eq!(found(Story::Sessions, &[Fault::Pause], || ()), "not linearizable");
 }
 
+#[tier::slow]
 #[test]
 fn the_nemesis_finds_a_table_whose_writes_do_not_read_first() {
     let sabotage = || ::sim::disable_rule(table::proto::Rule::WritesReadFirst);

@@ -153,6 +153,7 @@ fn a_failed_commit_says_what_is_stored_and_the_next_succeeds() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_flipped_byte_is_found_or_means_nothing() {
     let (disk, before) = committed(1..4);

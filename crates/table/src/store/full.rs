@@ -41,6 +41,7 @@ fn filled(keys: Range<usize>) -> (Disk, Mounted) {
     (disk, store)
 }
 
+#[tier::slow]
 #[test]
 fn a_table_fills_most_of_its_volume_and_removals_make_room_again() {
     let disk = Disk::new(1);
@@ -118,6 +119,7 @@ fn the_space_of_removed_values_is_returned_also_after_a_restart() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_power_loss_during_a_compaction_changes_no_entry() {
     let (disk, store) = filled(0..150);

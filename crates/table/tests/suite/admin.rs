@@ -75,6 +75,7 @@ async fn a_dropped_table_does_not_return_with_a_node_that_was_down() {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_node_that_missed_a_drop_joins_the_next_table_without_its_old_keys() {
     let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
@@ -99,6 +100,7 @@ async fn a_node_that_missed_a_drop_joins_the_next_table_without_its_old_keys() {
     assert!(ash.compare().await.is_equal());
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn the_name_of_a_dropped_table_takes_another_type_and_factor() {
     let network = MemoryNetwork::new();
@@ -116,6 +118,7 @@ async fn the_name_of_a_dropped_table_takes_another_type_and_factor() {
     assert_eq!(ash.get("ada").await, Err(TableError::Dropped));
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_minority_drops_nothing_and_a_silent_member_stops_a_resize() {
     let network = MemoryNetwork::new();
@@ -129,6 +132,7 @@ async fn a_minority_drops_nothing_and_a_silent_member_stops_a_resize() {
     assert_eq!((birch.get("ada").await.unwrap().is_some(), birch.copies()), (true, 3));
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn reads_see_every_acknowledged_write_while_the_factor_goes_up_and_down() {
     let network = MemoryNetwork::new();
@@ -160,6 +164,7 @@ async fn reads_see_every_acknowledged_write_while_the_factor_goes_up_and_down() 
     assert!(written.get() > 20 && tables[0].compare().await.is_equal());
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_raised_factor_survives_restarts_and_the_loss_of_the_first_replica() {
     let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
@@ -237,6 +242,7 @@ async fn the_first_releases_cannot_open_a_table_that_was_dropped() {
     assert_eq!(stored, Some(expected));
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_repair_fences_the_holder_and_yields_to_the_next() {
     let network = MemoryNetwork::new();

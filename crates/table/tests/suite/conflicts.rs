@@ -35,6 +35,7 @@ async fn a_drop_in_another_cluster_deletes_nothing() {
     assert!(stranger.tables.infos().is_empty());
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_member_that_missed_two_drops_and_an_empty_newcomer_follow_them() {
     let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
@@ -101,6 +102,7 @@ async fn a_restarted_node_does_not_create_a_table_that_the_others_have_created()
     assert_eq!((ash.copies(), birch.copies()), (2, 2));
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn restarted_nodes_create_a_dropped_table_once_they_are_a_majority() {
     for names in [&NAMES[..1], &NAMES] {

@@ -39,6 +39,7 @@ async fn assert_later_writes_stand(table: &Table<String>) {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_write_that_was_held_up_on_its_way_to_the_coordinator() {
     let network = MemoryNetwork::new();
@@ -51,6 +52,7 @@ async fn a_write_that_was_held_up_on_its_way_to_the_coordinator() {
     assert_later_writes_stand(&birch).await;
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_write_whose_local_coordinator_was_still_reading() {
     let network = MemoryNetwork::new();
@@ -63,6 +65,7 @@ async fn a_write_whose_local_coordinator_was_still_reading() {
     assert_later_writes_stand(&birch).await;
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn no_write_runs_for_a_client_that_has_given_up() {
     let network = MemoryNetwork::new();
@@ -85,6 +88,7 @@ async fn no_write_runs_for_a_client_that_has_given_up() {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_claim_that_was_retried_at_another_coordinator() {
     let network = MemoryNetwork::new();
@@ -97,6 +101,7 @@ async fn a_claim_that_was_retried_at_another_coordinator() {
     assert_eq!(birch.get("billing").await.unwrap().as_deref(), Some("acknowledged"));
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_node_without_a_replica_removes_rows_of_several_pages_and_spares_claimed_keys() {
     let network = MemoryNetwork::new();

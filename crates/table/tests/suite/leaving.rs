@@ -81,6 +81,7 @@ impl Cluster {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn keys_stay_readable_while_all_members_are_replaced_one_by_one() {
     let mut cluster = Cluster::start().await;
@@ -91,6 +92,7 @@ async fn keys_stay_readable_while_all_members_are_replaced_one_by_one() {
     assert_eq!(cluster.members["n6"].1.get("0").await.unwrap(), Some(0));
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn keys_stay_readable_while_three_members_grow_to_six_and_shrink_again() {
     let mut cluster = Cluster::start().await;

@@ -3,6 +3,7 @@
 use table::proto::Rule;
 use table::sim::{Scenario, Story};
 
+#[tier::slow]
 #[test]
 fn without_a_rule_something_is_lost_or_returns() {
     for (rule, story, seed) in [

@@ -213,6 +213,7 @@ fn a_replica_that_was_down_during_ring_changes_syncs_like_a_new_one() {
     assert_unavailable(&mut nodes, "a");
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn members_without_the_table_are_not_waited_for_unless_they_have_its_file() {
     let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());

@@ -87,6 +87,7 @@ async fn a_row_with_a_claimed_value_is_not_removed() {
     assert!(runs.row("billing").await.unwrap().is_empty());
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_scan_costs_messages_in_proportion_to_nodes_and_keys() {
     let network = MemoryNetwork::new();
@@ -263,6 +264,7 @@ async fn large_values_are_set_at_the_same_time() {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn values_of_the_largest_size_are_written_read_and_watched_by_a_node_that_holds_none() {
     let network = MemoryNetwork::new();
@@ -293,6 +295,7 @@ async fn values_of_the_largest_size_are_written_read_and_watched_by_a_node_that_
     assert!(all(&dogwood).await == documents);
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn the_largest_values_of_all_sides_of_a_partition_are_kept_and_can_be_replaced() {
     let network = MemoryNetwork::new();

@@ -67,6 +67,7 @@ async fn a_signature_does_not_count_towards_the_limit_of_a_value() {
     assert_eq!(read_as::<Of<String>>(Of(text.clone())).await.unwrap().0.len(), text.len());
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_node_without_a_replica_writes_reads_watches_and_claims_with_signatures() {
     let network = MemoryNetwork::new();

@@ -21,6 +21,7 @@ async fn reported(watch: &mut Watch<String>) -> Vec<String> {
     events
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_key_that_comes_and_goes_during_a_partition_is_reported_as_missed() {
     let network = MemoryNetwork::new();

@@ -8,6 +8,7 @@ use workflow::names::Queue;
 
 use super::site::*;
 
+#[tier::slow]
 #[test]
 fn a_task_that_no_node_declares_pauses_its_runs_until_a_deploy_brings_it_back() {
     on_site(one_task, async |site| {
@@ -81,6 +82,7 @@ fn an_older_worker_does_not_ignore_a_new_field() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_value_over_the_limit_fails_only_its_own_task() {
     const DOUBLE: Task<String, String> = Task::named("work");

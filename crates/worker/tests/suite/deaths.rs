@@ -91,6 +91,7 @@ fn a_step_is_held_back_after_three_deaths_and_the_others_go_on() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_task_is_held_back_after_three_deaths_and_the_others_go_on() {
     on_site(one_task, async |site| {
@@ -134,6 +135,7 @@ fn workers_that_are_killed_while_they_drain_hold_no_task_back() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn after_two_power_failures_many_long_steps_do_not_run_one_by_one() {
     on_site(busy, async |site| {
@@ -152,6 +154,7 @@ fn after_two_power_failures_many_long_steps_do_not_run_one_by_one() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn each_of_several_deadly_steps_is_held_back() {
     on_site(quiet, async |site| {
@@ -167,6 +170,7 @@ fn each_of_several_deadly_steps_is_held_back() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_task_that_has_had_an_earlier_crash_is_not_blamed_for_later_ones() {
     on_site(one_task, async |site| {
@@ -215,6 +219,7 @@ async fn a_newcomer_takes_the_blame_back(site: &Site, machine: &str) {
     assert_eq!(site.last_entry("innocent").await.lost_attempts(), 3);
 }
 
+#[tier::slow]
 #[test]
 fn a_step_or_task_goes_on_although_a_new_bad_input_has_ended_its_trial() {
     on_site(
@@ -234,6 +239,7 @@ fn a_step_or_task_goes_on_although_a_new_bad_input_has_ended_its_trial() {
     );
 }
 
+#[tier::slow]
 #[test]
 fn a_task_does_not_wait_for_its_trial_beside_an_idle_worker() {
     on_site(one_task, async |site| {

@@ -96,6 +96,7 @@ async fn assert_empty(site: &Site, queue: Queue) {
     assert_eq!((queue.running, queue.waiting), (0, 0));
 }
 
+#[tier::slow]
 #[test]
 fn others_pass_a_paused_run_which_then_waits_for_a_permit() {
     for case in [PAUSES, PARENT, GRANDPARENT, PAUSES_BESIDE_CHILD, TWO_CHILDREN] {
@@ -135,6 +136,7 @@ fn a_paused_run_that_is_cancelled_compensates_within_the_limit() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_paused_run_keeps_its_permit_until_the_store_has_version_4() {
     let ran = Ran::default();
@@ -151,6 +153,7 @@ fn a_paused_run_keeps_its_permit_until_the_store_has_version_4() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_waiters_of_a_renamed_or_removed_queue_follow_the_new_build() {
     type Program = fn(&Ran) -> Build;
@@ -188,6 +191,7 @@ fn the_waiters_of_a_renamed_or_removed_queue_follow_the_new_build() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_rolling_deploy_that_renames_a_queue_strands_no_step() {
     let old = |ran: &Ran| one_at_a_time(OLD, steps(ran, Some(OLD)));

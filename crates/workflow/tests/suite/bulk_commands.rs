@@ -83,6 +83,7 @@ fn a_rewind_by_time_changes_each_run_once_and_so_does_the_next() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_command_that_is_repeated_after_an_interruption_changes_the_rest_as_its_dry_run_says() {
     at_both_versions(|store, ran| async move {

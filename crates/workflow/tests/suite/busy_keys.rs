@@ -45,6 +45,7 @@ impl Site {
     }
 }
 
+#[tier::slow]
 #[test]
 fn calls_take_at_most_three_times_as_long_as_plain_ones() {
     on_flows(3, debit, unchecked, async |site, _| {
@@ -71,6 +72,7 @@ fn calls_take_at_most_three_times_as_long_as_plain_ones() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn each_call_takes_effect_once_through_crashes_and_exactly_those_that_the_function_saw() {
     for case in [SLOW, RACING] {

@@ -43,6 +43,7 @@ async fn inputs(site: &Site, ran: &Ran) -> Vec<String> {
     ran.all()
 }
 
+#[tier::slow]
 #[test]
 fn a_canary_is_reported_and_leaves_nothing_behind() {
     for canary in [TYPO, RARE, defaults] {
@@ -59,6 +60,7 @@ fn a_canary_is_reported_and_leaves_nothing_behind() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_canary_adds_no_schedule_and_takes_over_none_that_a_program_has_set() {
     for is_set in [true, false] {
@@ -75,6 +77,7 @@ fn a_canary_adds_no_schedule_and_takes_over_none_that_a_program_has_set() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_schedule_changes_with_the_majority_of_a_rolling_deploy_and_of_its_rollback() {
     for (old, before) in [(STABLE, &["90", "90"][..]), (RARE, &[]), (defaults, &[])] {

@@ -200,6 +200,7 @@ async fn saga(wf: Workflow, Outside { ran, flows, .. }: Outside, case: u64) -> O
         .map(|()| String::new())
 }
 
+#[tier::slow]
 #[test]
 fn a_saga_undoes_its_work_in_reverse_after_its_children_whenever_the_node_crashes() {
     const CASES: [(u64, Status, &[&str]); 3] = [

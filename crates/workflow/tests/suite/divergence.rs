@@ -260,6 +260,7 @@ fn assert_each_once(ran: &Ran, count: usize) {
     assert_eq!((sent.len(), ran.all().len()), (count, count), "{:?}", ran.all());
 }
 
+#[tier::slow]
 #[test]
 fn steps_under_a_semaphore_complete_in_the_same_order_whatever_the_budget() {
     async fn batch(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
@@ -279,6 +280,7 @@ fn steps_under_a_semaphore_complete_in_the_same_order_whatever_the_budget() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_join_wakes_its_branches_in_the_same_order_however_often_it_was_polled() {
     async fn gated(wf: Workflow, Outside { ran, .. }: Outside, checks: u64) -> Outcome {

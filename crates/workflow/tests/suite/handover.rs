@@ -119,6 +119,7 @@ fn the_only_node_finishes_its_steps_before_it_stops_and_begins_no_further_one() 
     });
 }
 
+#[tier::slow]
 #[test]
 fn an_attempt_that_a_crash_or_the_end_of_the_grace_interrupts_is_shown_and_discarded() {
     for is_crash in [true, false] {
@@ -142,6 +143,7 @@ fn an_attempt_that_a_crash_or_the_end_of_the_grace_interrupts_is_shown_and_disca
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_cancellation_or_a_repetition_ends_the_attempt_on_the_old_leader() {
     on_cluster(3, async |site, ran| {

@@ -124,11 +124,13 @@ fn assert_same_order(surroundings: &'static [u64], sorts: &'static [u64], rounds
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_join_keeps_its_order_whatever_budget_its_steps_spend() {
     assert_same_order(&[0, 1], &[0, 1, 2, 3], 1);
 }
 
+#[tier::slow]
 #[test]
 fn a_join_keeps_its_order_inside_and_around_a_stream_that_is_not_polled_for_a_while() {
     assert_same_order(&[0, 1, 2], &[4, 5], 2);

@@ -114,6 +114,7 @@ fn tenants_take_turns_and_a_higher_priority_goes_first() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn rates_hold_through_a_restart_and_a_clock_that_is_set_back() {
     async fn timed(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
@@ -264,6 +265,7 @@ fn an_attempt_that_its_function_keeps_without_polling_it_does_not_block_the_queu
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_permit_whose_run_has_vanished_is_returned_after_an_audit() {
     on_queue((1, Limits::new()), ending, defaults, async |site, _| {
@@ -340,6 +342,7 @@ fn a_result_shares_its_turn_with_the_end_of_its_run_unless_the_function_was_lost
     });
 }
 
+#[tier::slow]
 #[test]
 fn only_a_lost_attempt_takes_a_further_permit_and_the_limit_holds_through_kills() {
     async fn long(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
@@ -372,6 +375,7 @@ fn only_a_lost_attempt_takes_a_further_permit_and_the_limit_holds_through_kills(
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_stalled_disk_does_not_turn_a_rate_into_a_burst() {
     let slow = async |wf: Workflow, outside: Outside, _| ask(&wf, &outside.ran, "ask", 3).await;

@@ -17,6 +17,7 @@ async fn endless(wf: Workflow, Outside { flows, .. }: Outside, input: u64) -> Ou
     wf.restart(&1).await
 }
 
+#[tier::slow]
 #[test]
 fn a_run_forgets_its_expired_children_and_is_deleted_with_the_others() {
     on_flows(

@@ -43,6 +43,7 @@ fn assert_each_is_charged_once_more(ran: &Ran) {
     );
 }
 
+#[tier::slow]
 #[test]
 fn all_failed_items_are_resumed_at_once() {
     async fn payroll(wf: Workflow, Outside { ran, .. }: Outside, how: u64) -> Outcome {

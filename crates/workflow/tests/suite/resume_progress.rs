@@ -30,6 +30,7 @@ async fn progress(site: &Site) -> String {
     .await
 }
 
+#[tier::slow]
 #[test]
 fn each_voided_step_with_values_is_restarted_before_any_new_value() {
     // The marks of the last case take two turns.

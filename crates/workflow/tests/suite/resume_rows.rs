@@ -256,6 +256,7 @@ pub(super) async fn punctual(wf: Workflow, Outside { ran, .. }: Outside, mails: 
     saga.run(body).await
 }
 
+#[tier::slow]
 #[test]
 fn a_deadline_that_has_passed_gets_a_new_time_or_is_asked_about() {
     // If `ship` fails, the deadline passes only after the run's end.

@@ -18,6 +18,7 @@ async fn review(wf: Workflow, Outside { ran, flows, .. }: Outside, children: u64
     wf.signal("approved").await
 }
 
+#[tier::slow]
 #[test]
 fn a_deleted_or_expired_run_frees_the_idempotency_keys_of_all_its_commands() {
     with_flows(
@@ -60,6 +61,7 @@ fn a_repeated_deletion_spares_the_next_run() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_start_does_not_vanish_with_a_run_that_is_still_being_deleted() {
     with_flows(review, unchecked, async |store, ran| {

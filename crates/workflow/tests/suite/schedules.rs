@@ -38,6 +38,7 @@ fn past(timetable: &Timetable) -> String {
     timetable.past.iter().map(letter).collect()
 }
 
+#[tier::slow]
 #[test]
 fn each_policy_for_overlap_decides_which_runs_start() {
     for (overlap, expected, at_once) in [
@@ -100,6 +101,7 @@ fn a_pause_outlasts_a_program_that_sets_its_schedule_at_each_start() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_schedule_is_declared_when_a_cold_start_finds_its_quorum() {
     in_a_world(|world| async move {

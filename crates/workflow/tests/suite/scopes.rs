@@ -36,6 +36,7 @@ async fn names(site: &Site, key: &'static str) -> Vec<String> {
     site.journal(key).await.into_iter().skip(1).map(|entry| entry.name).collect()
 }
 
+#[tier::slow]
 #[test]
 fn any_three_constructs_nest() {
     on_strict(layered, defaults, async |site, _| {

@@ -22,6 +22,7 @@ async fn fetch(wf: Workflow, Outside { ran, .. }: Outside, bytes: u64) -> Outcom
     Ok(blake3::hash(text.as_bytes()).to_string())
 }
 
+#[tier::slow]
 #[test]
 fn a_large_result_is_recorded_once_and_one_over_the_limit_is_a_failure() {
     on_strict(fetch, unchecked, async |site, ran| {
@@ -53,6 +54,7 @@ fn a_large_result_is_recorded_once_and_one_over_the_limit_is_a_failure() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_state_stays_small_with_a_thousand_operations_and_they_survive_a_restart() {
     async fn wide(wf: Workflow, _: Outside, count: u64) -> Outcome {
@@ -76,6 +78,7 @@ fn the_state_stays_small_with_a_thousand_operations_and_they_survive_a_restart()
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_thousand_failing_steps_with_long_names_and_inputs_can_be_cancelled_and_resumed() {
     async fn wide(wf: Workflow, _: Outside, count: u64) -> Outcome {
@@ -128,6 +131,7 @@ fn a_termination_copies_no_child_into_the_state() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn map_keeps_its_bound_and_the_order_and_begins_nothing_after_a_failure() {
     async fn squares(wf: Workflow, Outside { ran, .. }: Outside, failing: u64) -> Outcome {

@@ -49,6 +49,7 @@ fn values_that_have_changed_places_pause_a_loop() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_marks_of_version_3_fit_after_an_upgrade() {
     let program = || declared(&Ran::default(), flipping, |kind| kind.build_id("one"));

@@ -69,6 +69,7 @@ async fn tour(wf: Workflow, Outside { ran, flows, .. }: Outside, how: u64) -> Ou
         .map_err(|failure| if how == 2 { "no tour".into() } else { failure })
 }
 
+#[tier::slow]
 #[test]
 fn each_item_is_booked_once_however_the_saga_has_failed() {
     for how in 0..6 {

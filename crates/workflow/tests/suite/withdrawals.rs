@@ -340,6 +340,7 @@ fn a_retry_does_not_take_a_call_that_waits_or_runs_for_lost() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_call_that_a_forced_recovery_has_lost_pauses_its_run_until_that_is_accepted() {
     in_a_world(async |world| {
@@ -381,6 +382,7 @@ fn a_call_that_a_forced_recovery_has_lost_pauses_its_run_until_that_is_accepted(
     });
 }
 
+#[tier::slow]
 #[test]
 fn the_calls_of_runs_that_were_deleted_during_an_outage_do_not_run_after_it() {
     for is_delivered in [true, false] {
@@ -484,6 +486,7 @@ async fn race(world: World) -> sim::Result {
     Ok(())
 }
 
+#[tier::slow]
 #[test]
 fn exactly_the_completed_runs_have_paid_when_withdrawals_race_with_deliveries_faults_and_splits() {
     Simulation::new(race).self_check(0).watchdog(300 * SECOND).run(0..3);

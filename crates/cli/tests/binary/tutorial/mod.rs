@@ -46,6 +46,7 @@ fn the_counters_survive_the_loss_of_a_node() {
     tokio::runtime::Runtime::new().unwrap().block_on(assert_transcripts("the tutorial", &steps));
 }
 
+#[tier::slow]
 #[test]
 fn an_order_of_the_shop_survives_a_kill_and_a_deploy() {
     if let Ok(arguments) = std::env::var("ARGUMENTS_OF_PROGRAM") {

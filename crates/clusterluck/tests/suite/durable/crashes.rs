@@ -123,6 +123,7 @@ fn a_healthy_item_that_three_power_losses_have_interrupted_runs_after_a_minute()
     );
 }
 
+#[tier::slow]
 #[test]
 fn a_call_that_ends_its_leader_is_not_retried_after_three_deaths() {
     with_kind(

@@ -306,6 +306,7 @@ async fn lag_on_a_filled_disk(world: &World) -> sim::Result<Site> {
     Ok(site)
 }
 
+#[tier::slow]
 #[test]
 fn a_replica_whose_snapshot_does_not_fit_beside_it_is_replaced_once_the_others_have_a_quorum() {
     in_a_world(|world| async move {
@@ -332,6 +333,7 @@ fn a_replica_whose_snapshot_does_not_fit_beside_it_is_replaced_once_the_others_h
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_node_whose_disk_is_too_small_for_a_snapshot_reports_it_until_the_volume_is_enlarged() {
     in_a_world(|world| async move {

@@ -12,6 +12,7 @@ fn buggy(line: &str) -> Vec<super::notebook::Step> {
     vec![Mark(line.into()), Bug, Write(line.into())]
 }
 
+#[tier::slow]
 #[test]
 fn an_operator_retries_one_key_or_a_whole_kind() {
     with_kind(

@@ -99,6 +99,7 @@ fn an_idempotency_key_recognises_its_message_however_the_json_is_written() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_clients_watch_scan_and_calls_survive_a_restore_with_other_shards() {
     in_a_world(|world| async move {

@@ -134,6 +134,7 @@ fn keys_with_full_inboxes_that_send_to_each_other_do_not_deadlock() {
     );
 }
 
+#[tier::slow]
 #[test]
 fn a_kind_whose_reminders_all_hang_does_not_silence_another() {
     in_a_world(|world| async move {

@@ -10,6 +10,7 @@ use super::notebook::Step::{Clear, Send, Write};
 use super::notebook::{App, Do, KIND, Notebook, Site, write};
 use super::one_seed::in_a_world;
 
+#[tier::slow]
 #[test]
 fn a_full_outbox_rejects_turns_that_send_and_loses_none_that_it_has_taken() {
     in_a_world(|world| async move {

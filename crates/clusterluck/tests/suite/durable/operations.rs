@@ -137,6 +137,7 @@ fn no_call_fails_or_waits_long_in_a_rolling_restart() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn every_disk_can_be_lost_in_turn_if_each_node_is_ready_before_the_next() {
     on_nodes(3, |site| async move {
@@ -372,6 +373,7 @@ fn two_stores_are_a_finding_and_no_call_strays_into_the_other() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_node_with_a_full_disk_stops_its_replicas_and_returns_by_itself() {
     on_nodes(3, |site| async move {

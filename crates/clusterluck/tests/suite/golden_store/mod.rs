@@ -1,11 +1,13 @@
 //! Stores with collections, an index, a stream, cursors, prepared transactions and runs in every status open whole.
 //!
-//! [`writer`] wrote `golden/0.1.3` and `golden/0.1.4`, built against the commits d0380813 and d9d7be69.
+//! [`writer`] wrote `golden/0.1.3`, `golden/0.1.4` and `golden/0.1.5`, built against the commits d0380813, d9d7be69 and e793f694.
 //! `GOLDEN_FOLDER=<new folder>` keeps the files of today's build.
 
 mod app;
 mod files;
 mod program;
+#[cfg(feature = "worker")]
+mod tasks;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -41,6 +43,17 @@ fn a_backup_of_0_1_4_restores_whole() {
     check(golden("0.1.4"), Source::Backup);
 }
 
+#[test]
+fn a_folder_of_0_1_5_opens_whole() {
+    check(golden("0.1.5"), Source::Folder);
+}
+
+#[test]
+fn a_backup_of_0_1_5_restores_whole() {
+    check(golden("0.1.5"), Source::Backup);
+}
+
+#[tier::slow]
 #[test]
 fn the_files_of_this_build_open_whole() {
     let temporary = tempfile::tempdir().unwrap();

@@ -98,6 +98,7 @@ fn changes_get_around_a_link_that_is_cut() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn connections_that_are_reset_all_the_time_lose_nothing() {
     in_a_world(|world| async move {

@@ -131,6 +131,7 @@ async fn the_last_member_leaves_after_a_restart_although_its_seeds_are_gone() {
     assert_eq!(last.view().ring_name(), None);
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn live_members_are_removed_only_if_their_data_survives_or_by_force() {
     let site = Site::new();

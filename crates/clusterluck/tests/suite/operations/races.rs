@@ -76,6 +76,7 @@ fn of_members_that_all_leave_at_once_one_stays_and_no_key_is_lost() {
     simulation.self_check(0).run(0..4);
 }
 
+#[tier::slow]
 #[test]
 fn of_two_voters_that_leave_at_once_one_stays_and_locks_are_granted() {
     const VOTERS: [&str; 3] = ["n1", "n2", "n3"];

@@ -5,6 +5,7 @@ use clusterluck::gossip::liveness::Liveness;
 
 use super::*;
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_lost_its_disk_is_ready_only_when_it_has_every_key() {
     let site = Site::new();
@@ -36,6 +37,7 @@ async fn a_voter_that_has_lost_its_disk_is_ready_only_when_it_votes_again() {
     }
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_cluster_starts_one_node_after_the_other_both_new_and_stopped() {
     let site = Site::new();
@@ -71,6 +73,7 @@ async fn every_node_stays_ready_in_a_partition_and_none_is_ok_to_stop() {
     assert_eq!(nodes[0].view().members()[2].liveness, Liveness::Down);
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_node_is_not_ready_without_a_table_that_has_keys_and_a_new_table_can_be_rolled_out() {
     let site = Site::new();

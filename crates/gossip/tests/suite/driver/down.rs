@@ -190,6 +190,7 @@ async fn part_and_heal(cut: fn(&MemoryNetwork, &str, &str), apart: Duration) {
     is_whole_again_in_time(&nodes).await;
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn cables_pulled_for_any_time_heal_within_ten_intervals() {
     for seconds in [3, 14, 19, 22, 60] {

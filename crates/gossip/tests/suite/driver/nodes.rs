@@ -160,6 +160,7 @@ async fn a_short_lived_node_that_crashes_while_draining_is_removed() {
     assert_eq!(members(a.gossip()), ["a", "b"]);
 }
 
+#[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn short_lived_nodes_that_stop_together_all_leave() {
     for (count, staying) in [(2, 0), (3, 0), (6, 0), (6, 1), (8, 2), (20, 0)] {

@@ -59,6 +59,7 @@ proptest! {
         prop_assert!(ring.diff(&ring).expect("the same seed").is_empty());
     }
 
+    #[tier::slow]
     #[test]
     fn a_diff_of_replicas_agrees_with_lookups((one, other) in ring_pairs(), count in 1_usize..4, spread in any::<bool>()) {
         let placement = if spread { Placement::spread(count) } else { Placement::anywhere(count) };
@@ -222,6 +223,7 @@ fn rings_of_different_seeds_are_not_compared() {
     assert_eq!(Transition::new(one, other).map(|_| ()), Err(RingError::LayoutMismatch));
 }
 
+#[tier::slow]
 #[test]
 fn sets_of_all_nodes_are_the_same_in_any_order() {
     let nodes: u64 = if cfg!(miri) { 15 } else { 300 };

@@ -18,6 +18,7 @@ fn capacity(naive: &Naive, node: Node, load: u64, percent_over: u16) -> u64 {
 proptest! {
     #![proptest_config(config())]
 
+    #[tier::slow]
     #[test]
     fn spread_replicas_are_the_first_of_each_zone_and_then_the_others(ring in rings(), count in 0_usize..12) {
         let naive = Naive::new(&ring);
@@ -50,6 +51,7 @@ proptest! {
         prop_assert_eq!(Placement::anywhere(count).at_least(asked), placement);
     }
 
+    #[tier::slow]
     #[test]
     fn bounded_owners_are_the_first_with_room_and_never_bear_more(ring in rings(), percent in 0_u16..60) {
         let naive = Naive::new(&ring);

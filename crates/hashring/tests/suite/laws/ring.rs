@@ -112,6 +112,7 @@ proptest! {
         prop_assert_eq!(after.weight_of(node), Some(weight));
     }
 
+    #[tier::slow]
     #[test]
     fn owners_are_those_of_the_first_point_at_or_after_the_token(ring in rings(), tokens in vec(any::<u64>(), 50)) {
         let naive = Naive::new(&ring);
@@ -122,6 +123,7 @@ proptest! {
         }
     }
 
+    #[tier::slow]
     #[test]
     fn replicas_are_the_distinct_nodes_of_a_lap(ring in rings(), count in 0_usize..40) {
         let naive = Naive::new(&ring);

@@ -32,6 +32,7 @@ fn intersection(one: &HashRing<Node>, other: &HashRing<Node>) -> HashRing<Node> 
 proptest! {
     #![proptest_config(config())]
 
+    #[tier::slow]
     #[test]
     fn union_and_intersection_are_associative_commutative_and_idempotent(a in rings(), b in rings(), c in rings()) {
         for combine in [union, intersection] {
@@ -47,6 +48,7 @@ proptest! {
         prop_assert_eq!(intersection(&a, &union(&a, &b)), a);
     }
 
+    #[tier::slow]
     #[test]
     fn a_union_has_the_members_of_either_and_an_intersection_those_of_both(a in rings(), b in rings()) {
         let (either, both) = (union(&a, &b), intersection(&a, &b));
@@ -67,6 +69,7 @@ proptest! {
         prop_assert_eq!(changed.merge(&base, &changed), Ok(changed));
     }
 
+    #[tier::slow]
     #[test]
     fn a_merge_keeps_what_either_removed_or_added((base, here) in ring_pairs(), there in rings()) {
         let merged = here.merge(&base, &there).expect("within the limits");

@@ -240,6 +240,7 @@ async fn points(history: &History, logs: &[Log], horizon_ms: u64) -> Vec<(System
     points
 }
 
+#[tier::slow]
 #[test]
 fn every_point_stays_while_two_nodes_merge_and_prune_and_requests_fail() {
     const BRANCHES: &[&str] = &[

@@ -39,6 +39,7 @@ fn the_network_passes_the_suite_for_transports() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_partition_holds_bytes_back_until_it_heals() {
     run(0..4, |world| async move {

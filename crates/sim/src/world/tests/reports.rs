@@ -164,6 +164,7 @@ fn each_open_seam_is_found_and_its_machine_is_named() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn shrinking_leaves_the_one_fault_that_matters() {
     let simulation = Simulation::new(|world| async move {

@@ -32,6 +32,7 @@ const COLUMNS: &[(&str, &[Place])] = &[
 
 const KEYS: &[Place] = &[Place::MapKey, Place::Lookup, Place::IndexKey];
 
+#[tier::slow]
 #[test]
 fn between_equal_types_every_value_arrives() {
     for &both in CONTROLS {
@@ -41,6 +42,7 @@ fn between_equal_types_every_value_arrives() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn after_an_edit_a_value_arrives_or_is_rejected_as_the_guide_says() {
     let mut faults = Vec::new();

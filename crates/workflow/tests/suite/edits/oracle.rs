@@ -85,6 +85,7 @@ fn trip(place: Place, sent: Value, read: Result<Value, &str>) -> Trip {
     Trip { place, sent, read: read.map_err(str::to_owned), rolled_back: None }
 }
 
+#[tier::slow]
 #[test]
 fn a_changed_value_is_found() {
     for (sent, read) in [
@@ -104,6 +105,7 @@ fn a_changed_value_is_found() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_dropped_or_erased_field_is_found() {
     let partial = |place| trip(place, json!({ "to": 1, "fee": 2 }), Ok(json!({ "to": 1 })));
@@ -114,6 +116,7 @@ fn a_dropped_or_erased_field_is_found() {
     }
 }
 
+#[tier::slow]
 #[test]
 fn a_loss_or_an_unclear_error_is_found() {
     for error in ["it is lost", "it hangs", "the outcome is unknown: timed out"] {

@@ -1,7 +1,7 @@
 //! An app's store opens whole from its folder, its backup and its archive.
 //!
 //! It has split twice, and has a queue, schedules, strict runs with nested scopes, and a resumed run.
-//! [`writer`] wrote `golden/0.1.4/app`, built against commit d9d7be69.
+//! [`writer`] wrote `golden/0.1.4/app` and `golden/0.1.5/app`, built against the commits d9d7be69 and e793f694.
 
 mod program;
 mod writer;
@@ -30,12 +30,21 @@ fn a_backup_of_0_1_4_restores_whole() {
     check(golden("0.1.4/app"), Source::Backup);
 }
 
+#[tier::slow]
 #[test]
 fn an_archive_of_0_1_4_restores_to_times_before_and_after_its_splits() {
     check(golden("0.1.4/app"), Source::Archive);
     check(golden("0.1.4/app"), Source::ArchiveBeforeSplits);
 }
 
+#[test]
+fn a_folder_a_backup_and_an_archive_of_0_1_5_open_whole() {
+    for source in [Source::Folder, Source::Backup, Source::Archive, Source::ArchiveBeforeSplits] {
+        check(golden("0.1.5/app"), source);
+    }
+}
+
+#[tier::slow]
 #[test]
 fn the_files_of_this_build_open_whole() {
     let temporary = tempfile::tempdir().unwrap();

@@ -170,6 +170,7 @@ fn numbers_as_text_are_read_in_their_order() {
     assert_ranges(prop::collection::vec(decimals(), 0..3));
 }
 
+#[tier::slow]
 #[test]
 fn times_as_text_are_read_in_their_order() {
     assert_ranges((times(), 0..3_u8));
@@ -184,6 +185,7 @@ fn times_as_text_are_read_in_their_order() {
     }));
 }
 
+#[tier::slow]
 #[test]
 fn variants_are_read_in_the_order_of_their_declaration_under_any_alias() {
     assert_ranges(lanes());
@@ -192,6 +194,7 @@ fn variants_are_read_in_the_order_of_their_declaration_under_any_alias() {
     assert_ranges(any::<std::net::IpAddr>());
 }
 
+#[tier::slow]
 #[test]
 fn reversed_keys_are_read_from_the_highest() {
     assert_ranges((0..300_u16).prop_map(|number| Newtype(Reverse(number))));
