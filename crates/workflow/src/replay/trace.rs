@@ -34,6 +34,10 @@ pub(crate) struct Trace {
     blamed_round: usize,
     /// The calls that were refused. A refusal is a value, so nothing shows whether the function still holds it.
     refusals: Vec<Cause>,
+    /// The last round in which it got one.
+    refused_round: usize,
+    /// As in [`Replay::received_signals`].
+    pub(super) received: BTreeMap<usize, usize>,
     /// Each with the operations of its undo actions, and its causes.
     sagas: Vec<(Block, Vec<Member>, Vec<Cause>)>,
     /// By their blocks, which stay open.
@@ -114,6 +118,7 @@ impl Trace {
         }
         if entry.is_refused() {
             self.refusals.push(Cause::Entry(place));
+            self.refused_round = self.round;
             self.failed_round = self.round;
         }
     }
@@ -238,8 +243,9 @@ impl Trace {
         let round = first.map_or(self.blamed_round, |index| index + 1);
         let held =
             Vec::from_iter(self.held.iter().filter(|(_, last)| **last >= round).map(|(cause, _)| *cause));
-        let chain =
-            BTreeSet::from_iter(self.chain(0, round).into_iter().map(|round| self.taken[round - 1].0));
+        // A failure that the function has created may stand for a refusal.
+        let end = if first.is_some() { round } else { round.max(self.refused_round) };
+        let chain = BTreeSet::from_iter(self.chain(0, end).into_iter().map(|round| self.taken[round - 1].0));
         let has_led = |own: &Member| history.result(&own.name, own.nth).is_some_and(|at| chain.contains(&at));
         let is_beside = |cause: &Cause| match cause {
             Cause::Saga(saga) => !self.sagas[*saga].0.members.iter().any(has_led),
@@ -318,6 +324,11 @@ impl Replay {
     /// Whether the function still keeps this operation.
     pub(crate) fn is_waiting(&self, member: &Member) -> bool {
         self.waits.get(&member.name).is_some_and(|wait| wait.id.nth == member.nth)
+    }
+
+    /// By the place of each signal that the function has received, that of the latest result before its wait began.
+    pub(crate) fn received_signals(&self) -> &BTreeMap<usize, usize> {
+        &self.trace.received
     }
 
     fn late_sleeps(&self) -> Vec<usize> {

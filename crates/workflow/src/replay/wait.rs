@@ -299,6 +299,7 @@ impl Replay {
         if entry.sort == Sort::Signal {
             assert_eq!(self.history.signal(&entry.name), Some(place), "signals are read in order");
             self.history.remove_signal(place);
+            self.trace.received.insert(place, begun_after);
         }
         self.track_repetition(place);
         Poll::Ready(result)

@@ -8,12 +8,14 @@ use crate::format::mark::Uses;
 use crate::format::path::Segment;
 use crate::replay::History;
 
-pub(super) struct Facts<'a> {
+pub(crate) struct Facts<'a> {
     pub(super) history: &'a History,
     pub(super) ending: Option<&'a Ending>,
     /// By place: those whose results count, and then those that were dropped without an entry.
     pub(super) operations: BTreeMap<usize, Operation<'a>>,
     places: BTreeMap<(&'a str, u64), usize>,
+    /// By the place of each signal that the function has received, that of the latest result before its wait began.
+    received: Option<&'a BTreeMap<usize, usize>>,
 }
 
 pub(super) struct Operation<'a> {
@@ -49,8 +51,13 @@ pub(super) enum Reverses<'a> {
 }
 
 impl<'a> Facts<'a> {
-    pub(super) fn new(history: &'a History, ending: Option<&'a Ending>) -> Self {
-        let mut facts = Self { history, ending, operations: BTreeMap::new(), places: BTreeMap::new() };
+    pub(crate) fn new(
+        history: &'a History,
+        ending: Option<&'a Ending>,
+        received: Option<&'a BTreeMap<usize, usize>>,
+    ) -> Self {
+        let mut facts =
+            Self { history, ending, operations: BTreeMap::new(), places: BTreeMap::new(), received };
         for (place, entry) in history.operations() {
             facts.add(place, entry);
         }
@@ -169,6 +176,21 @@ impl<'a> Facts<'a> {
             && later.place != earlier.place
             && !later.is_sibling_of(earlier)
             && !later.sagas.iter().any(runs_beside)
+    }
+
+    /// The signals that the function may have waited for because of the outcome of `earlier`, and has received.
+    /// Each has its place, and that of the latest result before its wait began.
+    pub(super) fn signals_after(&self, earlier: &Operation<'_>) -> impl Iterator<Item = (usize, usize)> {
+        // Without a replay, any signal counts that was unread when the operation began.
+        let first_unread = earlier.entry.mark.unread.unwrap_or(earlier.after + 1);
+        let end = earlier.end;
+        self.history.signals().filter_map(move |(place, _)| {
+            let after = match self.received {
+                Some(received) => received.get(&place).copied(),
+                None => (place >= first_unread).then_some(end),
+            };
+            Some((place, after.filter(|after| *after >= end)?))
+        })
     }
 
     /// Whether another operation ran at the same time.

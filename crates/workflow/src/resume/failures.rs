@@ -1,9 +1,12 @@
 //! Which failures a resume retries. One that the function has handled must stay, because its fallback may stand.
+//! A fallback is an effect, or a signal that the function has received.
 //!
 //! A failure is that of an operation, of a saga, or a timeout. Each is judged within the innermost failed saga around it, or else within
 //! the function. A saga that stays as it is keeps all failures inside it.
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value as Json;
 
 use super::facts::{Facts, Operation};
 use super::names::{FAILED, exact, own_name};
@@ -32,6 +35,24 @@ struct Failed<'f> {
     last: &'f Operation<'f>,
     /// The operator knows the failure by this name.
     named: &'f Entry,
+}
+
+/// Why a saga or the function has failed.
+enum Blame<'f> {
+    Recorded(Vec<Failed<'f>>),
+    /// The function has created its failure, probably for one of these, which have no fallback.
+    ///
+    /// That only ever keeps an earlier failure. If it is wrong, no effect stands twice, and the run fails as before.
+    Presumed(Vec<Failed<'f>>),
+}
+
+#[derive(Clone, Copy)]
+enum Fallback<'f> {
+    Effect(&'f Operation<'f>),
+    /// With the place of the latest result before its wait began.
+    Signal {
+        after: usize,
+    },
 }
 
 /// The index of a failed saga, or `None` for the function.
@@ -112,8 +133,7 @@ fn without_ending(facts: &Facts<'_>, outcome: &Failure) -> (Vec<Cause>, Vec<usiz
         facts.followers(sleep).all(|next| next.after != sleep.end || !next.is_forward())
             && facts.is_concurrent(sleep)
     };
-    // The function may have turned the refusal of a call into any failure.
-    let has_refusal = forward().any(|operation| operation.entry.is_refused());
+    let has_refusal = forward().any(|Operation { entry, .. }| entry.is_refused() && quotes(outcome, entry));
     if (equal.len() == 1 && !has_refusal) || outcome.is_cancelled() {
         return (equal, sleeps.filter(|sleep| ends_branch(sleep)).map(|sleep| sleep.place).collect());
     }
@@ -131,8 +151,32 @@ fn without_ending(facts: &Facts<'_>, outcome: &Failure) -> (Vec<Cause>, Vec<usiz
     (vec![Cause::Function], timeouts.map(|sleep| sleep.place).collect())
 }
 
+/// Whether the run's failure has the text of this entry's failure, or a text of its refusal.
 fn quotes(outcome: &Failure, entry: &Entry) -> bool {
-    entry.result.as_ref().is_err_and(|failure| outcome.message().contains(failure.message()))
+    fn has_text_of(message: &str, value: &Json) -> bool {
+        match value {
+            Json::String(text) => !text.is_empty() && message.contains(text),
+            Json::Array(items) => items.iter().any(|item| has_text_of(message, item)),
+            Json::Object(fields) => fields.values().any(|field| has_text_of(message, field)),
+            Json::Null | Json::Bool(_) | Json::Number(_) => false,
+        }
+    }
+    match &entry.result {
+        Err(failure) => outcome.message().contains(failure.message()),
+        Ok(replies) => {
+            entry.is_refused()
+                && serde_json::from_str(&replies.to_string())
+                    .is_ok_and(|json| has_text_of(outcome.message(), &json))
+        }
+    }
+}
+
+impl<'f> Blame<'f> {
+    fn failures(&self) -> &[Failed<'f>] {
+        match self {
+            Self::Recorded(failures) | Self::Presumed(failures) => failures,
+        }
+    }
 }
 
 impl<'f> Search<'f> {
@@ -185,12 +229,19 @@ impl<'f> Search<'f> {
     fn judge_level(&mut self, level: Level, causes: &[Cause]) -> Result<bool, String> {
         self.blame(causes);
         let failures = self.levels.remove(&level).unwrap_or_default();
-        let known =
-            Vec::from_iter(failures.iter().filter(|failed| self.is_cause(failed)).map(|failed| failed.last));
-        let known = (!causes.contains(&Cause::Function)).then_some(&known[..]);
+        let blame = if causes.contains(&Cause::Function) {
+            let is_last = |failed: &&Failed<'f>| {
+                failed.named.has_failed()
+                    && !failed.last.is_dropped()
+                    && self.fallbacks(**failed, level).next().is_none()
+            };
+            Blame::Presumed(failures.iter().filter(is_last).copied().collect())
+        } else {
+            Blame::Recorded(failures.iter().filter(|failed| self.is_cause(failed)).copied().collect())
+        };
         let mut is_any = false;
         for failed in failures {
-            if !self.is_retried(failed, level, known)? {
+            if !self.is_retried(failed, level, &blame)? {
                 self.keep(failed);
                 continue;
             }
@@ -215,32 +266,13 @@ impl<'f> Search<'f> {
         self.causes.contains(&failed.id) || self.causes.contains(&Cause::Entry(failed.last.end))
     }
 
-    /// The first case that applies decides. `known` has the causes of the level's failure, unless the function has created that.
-    fn is_retried(
-        &self,
-        failed: Failed<'f>,
-        level: Level,
-        known: Option<&[&Operation<'_>]>,
-    ) -> Result<bool, String> {
+    /// The first case that applies decides.
+    fn is_retried(&self, failed: Failed<'f>, level: Level, blame: &Blame<'f>) -> Result<bool, String> {
         let Self { facts, choices, .. } = *self;
         let Failed { id, last, named } = failed;
         let is_operation = matches!(id, Cause::Entry(_));
         let is_timeout = is_operation && named.sort == Sort::Sleep;
-        // Without an ending, a sleep is the only trace of a step that has timed out.
-        let may_stand = |later: &&Operation<'_>| {
-            later.stands || (facts.ending.is_none() && later.entry.sort == Sort::Sleep)
-        };
-        // The last execution may have failed before it came to a kept effect, which is then in none of its sagas.
-        let is_unreached = |later: &&Operation<'_>| {
-            level.is_some() && later.sagas.is_empty() && facts.history.is_before_resume(later.place)
-        };
-        let fallbacks = || {
-            self.followers(failed, level)
-                .chain(self.followers(failed, None).filter(is_unreached))
-                .filter(may_stand)
-        };
-        let precedes_causes =
-            |later| known.is_some_and(|known| !known.iter().any(|cause| facts.follows(later, cause)));
+        let is_by_itself = matches!(blame, Blame::Presumed(_));
 
         if choices.blames(named) {
             return Ok(true);
@@ -252,37 +284,80 @@ impl<'f> Search<'f> {
         if self.is_cause(&failed) {
             return Ok(true);
         }
-        let Some(fallback) = fallbacks().next() else {
+        let Some(fallback) = self.fallbacks(failed, level).next() else {
             // Nothing rests on it, so either answer is safe. It stays if the function has gone on from it.
             let mut next = self.followers(failed, level).filter(|next| next.after == last.end);
-            let has_gone_on =
-                next.any(|next| precedes_causes(next) || (is_timeout && next.entry.sort.is_effect()));
+            let has_gone_on = next.any(|next| {
+                (!is_by_itself && self.precedes(Fallback::Effect(next), blame.failures()))
+                    || (is_timeout && next.entry.sort.is_effect())
+            });
             let has_raced_undone = || facts.all().any(|other| other.is_undone && other.has_raced(last));
             return Ok(!has_gone_on
                 || (is_operation && last.is_undone)
                 || (is_timeout && has_raced_undone()));
         };
-        if (fallbacks().any(precedes_causes) && !self.may_wait_in_join(failed, level)) || is_kept {
+        if is_kept || self.is_overtaken(failed, level, blame) {
             return Ok(false);
         }
         if is_operation && last.is_dropped() {
             return Ok(self.found.retried.contains(&last.end));
         }
-        if self.cut.contains(&last.place) || choices.is_compensation(fallback.entry) {
+        let is_compensated =
+            matches!(fallback, Fallback::Effect(effect) if choices.is_compensation(effect.entry));
+        if self.cut.contains(&last.place) || is_compensated {
             return Ok(true);
         }
         // `keep-all` confirms that the function has failed by itself. That is not credible if it quotes this failure.
         let is_quoted = quotes(self.outcome, named);
-        if known.is_none() && choices.keeps_all && !is_quoted {
+        if is_by_itself && choices.keeps_all && !is_quoted {
             return Ok(false);
         }
         let (name, exact) = (&named.name, exact(named));
         Err(format!(
             "{}it is not known whether it has handled the failure of {}`{name}`: if so, give `keep {exact}`; \
              if `{name}` has made it fail, rewind to that, or give `repeat {FAILED}{exact}`",
-            if known.is_none() && !is_quoted { BY_ITSELF } else { "" },
+            if is_by_itself && !is_quoted && blame.failures().is_empty() { BY_ITSELF } else { "" },
             if named.has_failed() || named.sort == Sort::Sleep { "" } else { "the saga with " },
         ))
+    }
+
+    /// What stands, and may be the function's answer to a failure.
+    fn fallbacks(&self, failed: Failed<'f>, level: Level) -> impl Iterator<Item = Fallback<'f>> {
+        let facts = self.facts;
+        // Without an ending, a sleep is the only trace of a step that has timed out.
+        let may_stand = move |later: &&Operation<'_>| {
+            later.stands || (facts.ending.is_none() && later.entry.sort == Sort::Sleep)
+        };
+        // The last execution may have failed before it came to a kept effect, which is then in none of its sagas.
+        let is_unreached = move |later: &&Operation<'_>| {
+            level.is_some() && later.sagas.is_empty() && facts.history.is_before_resume(later.place)
+        };
+        let effects = self.followers(failed, level).chain(self.followers(failed, None).filter(is_unreached));
+        let signals = facts.signals_after(failed.last).map(|(_, after)| Fallback::Signal { after });
+        effects.filter(may_stand).map(Fallback::Effect).chain(signals)
+    }
+
+    /// Whether the function has gone on to a fallback, and has then failed for something else.
+    fn is_overtaken(&self, failed: Failed<'f>, level: Level, blame: &Blame<'f>) -> bool {
+        let is_credible = match blame {
+            Blame::Recorded(_) => true,
+            // A timeout has no text, so any failure may stand for it.
+            Blame::Presumed(last) if !failed.named.has_failed() => {
+                last.iter().any(|last| quotes(self.outcome, last.named))
+            }
+            Blame::Presumed(last) => !last.is_empty() && !quotes(self.outcome, failed.named),
+        };
+        is_credible
+            && self.fallbacks(failed, level).any(|fallback| self.precedes(fallback, blame.failures()))
+            && !self.may_wait_in_join(failed, level)
+    }
+
+    /// Whether the function has begun it before it knew any of these failures.
+    fn precedes(&self, fallback: Fallback<'_>, failures: &[Failed<'_>]) -> bool {
+        !failures.iter().any(|failed| match fallback {
+            Fallback::Effect(effect) => self.facts.follows(effect, failed.last),
+            Fallback::Signal { after } => after >= failed.last.end,
+        })
     }
 
     /// Whether the operator says that it was handled. That takes its number if the bare name may answer another question.
@@ -381,7 +456,7 @@ impl<'f> Search<'f> {
                 self.found.reactions.insert(operation.place);
             } else if follows(&self.found.retried)
                 || follows(&self.found.unwound)
-                || (is_by_itself && self.is_retried(failed, None, None)?)
+                || (is_by_itself && self.is_retried(failed, None, &Blame::Presumed(Vec::new()))?)
             {
                 self.found.unwound.insert(operation.place);
             } else {

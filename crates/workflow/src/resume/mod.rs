@@ -21,20 +21,20 @@ mod values;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::compensation::Compensation;
-use self::facts::{Facts, Operation, Reverses};
+pub(crate) use self::facts::Facts;
+use self::facts::{Operation, Reverses};
 use self::failures::Failures;
 pub(crate) use self::messages::{Message, runs_to_replace};
 use self::names::{exact, own_name};
 use self::rewind::{covered, named};
 use self::signals::Signals;
-use crate::format::ending::{Ending, UNRECORDED};
+use crate::format::ending::UNRECORDED;
 use crate::format::failure::Failure;
 use crate::format::journal::{Entry, Sort};
 use crate::format::mark::Receiver;
 use crate::format::payload::Recorded;
 use crate::format::rewind::{Resume, Resumed, Rewind};
 use crate::format::summary::Status;
-use crate::replay::History;
 
 /// Where the run is.
 #[derive(Clone, Copy)]
@@ -84,13 +84,8 @@ struct Planner<'a> {
 }
 
 /// The error is why the run cannot be resumed with these choices.
-pub(crate) fn plan(
-    history: &History,
-    (stop, ending): (Stop<'_>, Option<&Ending>),
-    typed: &Resume,
-    now_ms: u64,
-) -> Result<Plan, String> {
-    let facts = &Facts::new(history, ending);
+pub(crate) fn plan(facts: &Facts<'_>, stop: Stop<'_>, typed: &Resume, now_ms: u64) -> Result<Plan, String> {
+    let history = facts.history;
     let choices = &typed.in_full(history);
     let target = choices.from.as_deref().map(|name| named(history, name)).transpose()?;
     let cut = target.map(|target| covered(facts, target, choices)).transpose()?.unwrap_or_default();

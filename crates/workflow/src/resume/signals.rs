@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::Operation;
-use super::names::{SIGNAL, own_name};
+use super::names::{SIGNAL, exact, own_name};
 use super::{Fate, Planner, Stop};
 use crate::format::journal::{Entry, Sort};
 
@@ -20,6 +20,8 @@ pub(super) struct Signals<'a> {
     taken: BTreeSet<usize>,
     /// By place, the number that the operator types. Discarded signals count, so an answer keeps its meaning.
     numbers: BTreeMap<usize, u64>,
+    /// By place, those that may be the fallback of a failure which is retried, with that failure.
+    fallbacks: BTreeMap<usize, &'a Entry>,
     /// The names of those that the operator has kept.
     pub(super) kept: Vec<&'a str>,
 }
@@ -50,6 +52,18 @@ impl<'a> Planner<'a> {
             again.map(|operation| operation.entry.mark.taken).min().flatten().filter(|_| undo.is_none());
         let taken = facts.all().filter_map(|operation| operation.entry.mark.taken);
         self.signals.taken = taken.filter(|place| Some(*place) <= earliest).collect();
+
+        let retried = self.failures.retried.iter().map(|place| &facts.operations[place]);
+        for failed in retried.filter(|failed| failed.entry.sort.is_effect() && !failed.is_dropped()) {
+            if !failed.entry.is_cancellation()
+                && !self.choices.blames(failed.entry)
+                && !self.cut.contains(&failed.place)
+            {
+                self.signals
+                    .fallbacks
+                    .extend(facts.signals_after(failed).map(|(place, _)| (place, failed.entry)));
+            }
+        }
 
         let mut counts = BTreeMap::<&str, u64>::new();
         for (place, entry) in
@@ -92,10 +106,12 @@ impl<'a> Planner<'a> {
         let is_settled =
             earlier.is_some_and(|(_, choices)| !history.is_before_resume(place) || has(&choices.kept, name));
         let is_undone = prefix.is_empty() && self.compensation.reversed.iter().any(|uses| uses.name == name);
-        let doubt = match self.signals.doubtful_from {
+        let failed = self.signals.fallbacks.get(&place);
+        let doubt = match (self.signals.doubtful_from, failed) {
             _ if is_settled => return Ok(Fate::Kept),
             _ if has(&self.choices.repeated, &numbered) => return Ok(Fate::Repeated),
-            Some((first, operation)) if place >= first && !self.signals.taken.contains(&place) => {
+            (_, Some(failed)) => format!("may answer `{}`, which runs again", failed.name),
+            (Some((first, operation)), _) if place >= first && !self.signals.taken.contains(&place) => {
                 format!("may answer `{operation}`, which runs again")
             }
             _ if is_undone => "may answer something that was undone".to_owned(),
@@ -108,8 +124,16 @@ impl<'a> Planner<'a> {
             self.signals.kept.push(name);
             return Ok(Fate::Kept);
         }
+        let hint = failed.map(|failed| {
+            format!(
+                "; if the function has taken it in place of `{}`, give `keep {}`",
+                failed.name,
+                exact(failed)
+            )
+        });
         Err(format!(
-            "the signal `{name}` {doubt}: give `repeat {prefix}{name}` to wait for a new one, or `keep {prefix}{name}`"
+            "the signal `{name}` {doubt}: give `repeat {prefix}{name}` to wait for a new one, or `keep {prefix}{name}`{}",
+            hint.unwrap_or_default()
         ))
     }
 }

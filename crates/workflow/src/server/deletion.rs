@@ -25,7 +25,7 @@ impl Server {
         while sent < CHILDREN_AT_ONCE {
             let Some(children) = self.take_children(cx).await else {
                 if !self.keeps_permit_of_thread() {
-                    return Outcome::Stop;
+                    return self.remove_key(cx);
                 }
                 pause = CHECK_PAUSE_MAX;
                 break;

@@ -220,7 +220,7 @@ impl HandleCast<Answered> for Server {
 impl HandleCast<RunEnded> for Server {
     async fn cast(&mut self, ended: RunEnded, cx: &mut Cx<Self>) -> Outcome {
         self.run_ended(ended, cx).await;
-        Outcome::Continue
+        self.finish_removal()
     }
 }
 
@@ -309,7 +309,7 @@ impl HandleCast<Alarm> for Server {
                 cx.remind(TIMER, CHECK_PAUSE_MAX, Alarm::Expired);
             }
             (Alarm::Expired, Phase::Absent) => return self.expire_early_signals(cx).await,
-            (Alarm::Expired, Phase::Ended { .. }) => return Outcome::Stop,
+            (Alarm::Expired, Phase::Ended { .. }) => return self.remove_key(cx),
             _ => {}
         }
         Outcome::Continue

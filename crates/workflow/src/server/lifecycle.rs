@@ -206,10 +206,10 @@ impl Server {
             turn.run.extras.admission = None;
         });
         self.extras.readmission = super::Readmission::default();
-        self.extras.line = None;
         self.extras.task_calls = None;
-        if self.extras.timetable.take().is_none() {
-            self.watch_failure_rate(&outcome, cx);
+        match &mut self.extras.timetable {
+            Some(timetable) => timetable.end(),
+            None => self.watch_failure_rate(&outcome, cx),
         }
         self.notify_schedule(status, cx);
         if matches!(self.phase, Phase::Paused { .. }) {

@@ -22,7 +22,10 @@ impl HandleCast<Link> for Server {
             },
             Link::Proceed { ticket } => self.proceed(ticket, cx).await,
             Link::CheckRun { schedule, cancels } => self.answer_schedule(&schedule, cancels, cx).await,
-            Link::RunGone(ended) => self.run_gone(ended, cx).await,
+            Link::RunGone(ended) => {
+                self.run_gone(ended, cx).await;
+                return self.finish_removal();
+            }
             Link::CheckChild { parent, resume } => self.answer_parent(parent, resume, cx),
             Link::ChildGone { ended, resume } => {
                 if resume == self.extras.resumed.last().copied() {
@@ -30,6 +33,7 @@ impl HandleCast<Link> for Server {
                 }
             }
             Link::RequestAgain => self.ask_starter(cx),
+            Link::Review if matches!(self.phase, Phase::Absent) => self.watch_open_runs(cx),
             Link::Review => _ = self.follow_declarations(cx).await,
         }
         Outcome::Continue

@@ -172,6 +172,7 @@ struct Extras {
     /// The queues whose permits its ancestors hold.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     permits: Vec<String>,
+    /// Its policy and its open runs outlast the end of the schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     timetable: Option<Box<Timetable>>,
     /// A schedule's resumed runs that wait for their turn, by key, with the tickets of their requests.
@@ -278,6 +279,7 @@ impl Server {
     }
 
     fn summary(&self, signals: Vec<String>) -> Option<Summary> {
+        let is_scheduled = matches!(self.phase, Phase::Scheduled(_));
         let mut summary = Summary {
             status: self.status()?,
             label: self.label.clone().map(|(label, _)| label),
@@ -294,7 +296,7 @@ impl Server {
             is_acceptable: self.is_acceptable() || self.lost_call().is_some(),
             queue: self.awaited_queue().map(str::to_owned),
             awaited_run: self.awaited_starter().and_then(|(run, _)| run.key()).map(ToString::to_string),
-            timetable: self.extras.timetable.as_deref().cloned(),
+            timetable: self.extras.timetable.as_deref().filter(|_| is_scheduled).cloned(),
             resumed: self.extras.resumed.clone(),
             stopping: self.extras.stopping.len() as u64,
             view: self.extras.view.clone(),

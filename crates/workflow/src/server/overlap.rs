@@ -1,9 +1,14 @@
 //! Which runs of a schedule may work at the same time: those that are due, and those that an operator has resumed.
+//!
+//! A schedule knows its open runs until they have ended, even if it is cancelled or deleted first. It may be set again meanwhile.
+
+use std::time::Duration;
 
 use durable::DurableCx;
-use genserver::Cx;
+use genserver::{Cx, Outcome};
 
-use super::{Server, definition, typed};
+use super::schedules::REVIEW;
+use super::{Phase, Server, TIMER, definition, typed};
 use crate::format::error::Error;
 use crate::format::features::Features;
 use crate::format::links::Link;
@@ -103,6 +108,45 @@ impl Server {
         }
     }
 
+    /// The key is deleted, or has expired. A schedule with open runs only becomes absent, and is removed after them.
+    pub(super) fn remove_key(&mut self, cx: &mut Cx<Self>) -> Outcome {
+        let has_open_runs =
+            self.extras.timetable.as_ref().is_some_and(|timetable| !timetable.open.is_empty());
+        if !has_open_runs || !Features::of(cx).links {
+            return Outcome::Stop;
+        }
+        if !matches!(self.phase, Phase::Absent) {
+            self.phase.transition(Phase::Absent);
+        }
+        self.journal.keep_last(0);
+        self.unread_bytes = 0;
+        self.checks.warning = None;
+        self.extras.commands.clear();
+        cx.cancel_reminder(TIMER);
+        self.watch_open_runs(cx);
+        Outcome::Continue
+    }
+
+    /// A deleted schedule is never due, so only this finds a run whose end was lost.
+    pub(super) fn watch_open_runs(&self, cx: &mut Cx<Self>) {
+        if let Some(timetable) = &self.extras.timetable {
+            timetable.check_open_runs(false, cx);
+            cx.remind(REVIEW, WATCH_PAUSE, Link::Review);
+        }
+    }
+
+    /// Removes a deleted schedule whose last run has ended.
+    pub(super) fn finish_removal(&mut self) -> Outcome {
+        let is_absent = matches!(self.phase, Phase::Absent);
+        let removed = self.extras.timetable.take_if(|timetable| is_absent && timetable.open.is_empty());
+        // Early signals and warnings have their own expiry.
+        if removed.is_some() && self.journal.is_empty() && self.checks.warning.is_none() {
+            Outcome::Stop
+        } else {
+            Outcome::Continue
+        }
+    }
+
     pub(super) fn notify_schedule(&self, status: Status, cx: &mut Cx<Self>) {
         if let Some(schedule) = &self.extras.schedule {
             let key = cx.key().to_owned();
@@ -129,6 +173,11 @@ impl Server {
 }
 
 impl Timetable {
+    /// Keeps only what prevents an overlap.
+    pub(super) fn end(&mut self) {
+        *self = Self { overlap: self.overlap, open: std::mem::take(&mut self.open), ..Self::default() };
+    }
+
     fn has_room(&self) -> bool {
         self.overlap == Overlap::Allow || self.open.is_empty()
     }
@@ -175,3 +224,5 @@ impl Timetable {
 const PAST_MAX: usize = 20;
 /// Only [`Overlap::Allow`] leads to more than one.
 const OPEN_MAX: usize = 64;
+/// Until then, a lost run only costs the row of its deleted schedule.
+const WATCH_PAUSE: Duration = Duration::from_secs(3_600);

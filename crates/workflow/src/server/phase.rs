@@ -54,8 +54,8 @@ impl Phase {
                 next.is_in_progress() || matches!(next, Self::Ended { .. })
             }
             Self::Scheduled(_) => matches!(next, Self::Scheduled(_) | Self::Ended { .. }),
-            // A run is resumed, or a schedule is set again.
-            Self::Ended { .. } => matches!(next, Self::Waiting(_) | Self::Scheduled(_)),
+            // A run is resumed. A schedule is set again, or is deleted before its runs have ended.
+            Self::Ended { .. } => matches!(next, Self::Waiting(_) | Self::Scheduled(_) | Self::Absent),
         };
         debug_assert!(is_legal, "a run cannot go from {} to {}", self.name(), next.name());
         std::mem::replace(self, next)

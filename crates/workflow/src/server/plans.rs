@@ -8,7 +8,8 @@ use futures_util::future::{join_all, try_join_all};
 use genserver::Cx;
 use genserver::cbor::Form;
 
-use super::{Phase, Server, now_ms, run_at};
+use super::{Phase, Server, definition, now_ms, run_at};
+use crate::execution::{Execution, check};
 use crate::format::ending::{Dropped, Ending};
 use crate::format::error::Error;
 use crate::format::features::Features;
@@ -17,11 +18,11 @@ use crate::format::payload::{BYTES_MAX, Payload};
 use crate::format::rewind::{Resume, Resumed, Rewind, SHOWN_MAX, for_parent};
 use crate::format::summary::{Status, Summary};
 use crate::format::wire::{Await, Control, Describe, KIND_PREFIX, ResumeInDetail};
-use crate::replay::{Replay, Setup};
-use crate::resume::{self, Message, Plan, Stop};
+use crate::replay::{End, History, Replay, Setup};
+use crate::resume::{self, Facts, Message, Plan, Stop};
 
 impl Server {
-    /// The run is about to end. An ending that is too large is lost, so that a resume asks as it does for an old journal.
+    /// The run is about to end. An ending that is too large is lost, so that a resume replays the run as it does an old journal.
     pub(super) fn store_ending(&mut self, status: Status, cx: &mut Cx<Self>) {
         if !Features::of(cx).resume_facts {
             return;
@@ -50,6 +51,40 @@ impl Server {
         Ending { entries, dropped: dropped.collect(), ..Ending::default() }
     }
 
+    /// Replays a copy of a function that has failed, for the facts that the run lacks: its ending, and the signals that it has received.
+    ///
+    /// `None` unless the copy takes the same operations to the same failure, which a deploy may prevent.
+    fn replay_failure(
+        &self,
+        history: &History,
+        cx: &mut Cx<Self>,
+    ) -> Option<(Ending, BTreeMap<usize, usize>)> {
+        let Phase::Ended { outcome: Err(failure), .. } = &self.phase else { return None };
+        let lacks_facts = self.checks.ending.is_none() || history.signals().next().is_some();
+        if !lacks_facts || failure.status() == Status::Terminated {
+            return None;
+        }
+        let definition = definition(cx);
+        let setup = Setup {
+            policy: self.policy(),
+            build: definition.build.clone(),
+            features: Features::all(),
+            unseen: history.entries().len(),
+            reconciled: self.checks.reconciled,
+            waits: BTreeMap::new(),
+        };
+        let journal = Replay::of(history.entries().to_vec(), setup, None);
+        let copy = Execution::new(definition, (cx.key().to_owned(), self.nonce), journal, None);
+        let mut function = copy.function();
+        let Some(End::Returned(Err(replayed))) = check::replay(&copy, &mut function) else { return None };
+        let replay = &copy.lock().replay;
+        let is_reached = |(_, entry): (usize, &Entry)| replay.history().is_reached(&entry.name, entry.nth);
+        if replayed.recorded() != failure.clone().recorded() || !history.operations().all(is_reached) {
+            return None;
+        }
+        Some((replay.ending()?, replay.received_signals().clone()))
+    }
+
     /// Unless it is a dry run, this deletes the runs that start again. So the caller must then apply the plan.
     pub(super) async fn plan(
         &mut self,
@@ -59,19 +94,33 @@ impl Server {
         self.check_calls_recorded(choices)?;
         let Plan { mut rewind, mut resumed, messages, children } = {
             let journal = Replay::of(self.entries().await, Setup::default(), None);
-            let stop = match &self.phase {
+            let (replayed_ending, received) = self.replay_failure(journal.history(), cx).unzip();
+            let (stop, ending) = match &self.phase {
                 Phase::Ended { at_ms, outcome } => {
                     (Stop::Ended { outcome, at_ms: *at_ms }, self.checks.ending.as_deref())
                 }
                 _ => (Stop::Paused, None),
             };
-            resume::plan(journal.history(), stop, choices, now_ms(cx)).map_err(|reason| refusal(&reason))?
+            let now_ms = now_ms(cx);
+            let plan_with = |ending| {
+                let facts = Facts::new(journal.history(), ending, received.as_ref());
+                resume::plan(&facts, stop, choices, now_ms)
+            };
+            let plan = match (ending, &replayed_ending) {
+                // A replay saves questions. It adds none to choices that suffice without it.
+                (None, Some(replayed)) => {
+                    plan_with(Some(replayed)).or_else(|question| plan_with(None).map_err(|_| question))
+                }
+                _ => plan_with(ending),
+            };
+            plan.map_err(|reason| refusal(&reason))?
         };
         if !resumed.details.awaited_signals.is_empty() && !Features::of(cx).resume_facts {
             return Err(Error::needs_version(4, "resumes that wait for a signal again"));
         }
         if !Features::of(cx).resume_facts {
             rewind.waived_deadlines = None;
+            rewind.inputs.clear();
         }
         let statuses = statuses(&messages, cx).await?;
         let replaced = resume::runs_to_replace(&messages, &statuses).map_err(|reason| refusal(&reason))?;

@@ -26,6 +26,9 @@ impl Server {
     ) -> Result<bool, Error> {
         input.check()?;
         if matches!(self.phase, Phase::Absent) {
+            // The key of a deleted schedule becomes that of a run.
+            self.extras.timetable = None;
+            self.extras.line = None;
             (self.started_ms, self.parent, self.trace) = (now_ms(cx), parent, trace);
             if self.trace.is_empty() {
                 self.trace = trace::encode(&trace::begin("workflow start", cx.key())).into();

@@ -147,6 +147,9 @@ impl Server {
         if !self.journal.is_empty() {
             return Err(Error::InputDiffers);
         }
+        if let (Phase::Absent, Some(deleted)) = (&self.phase, &mut self.extras.timetable) {
+            deleted.overlap = Overlap::default();
+        }
         let is_new = !matches!(self.phase.transition(Phase::Scheduled(input)), Phase::Scheduled(_));
         if is_new {
             self.started_ms = now_ms(cx);
@@ -249,7 +252,7 @@ async fn has_enough_votes(is_set: bool, cx: &mut Cx<Server>) -> bool {
     if is_set { declaring > others } else { declaring >= others }
 }
 
-const REVIEW: &str = "review";
+pub(super) const REVIEW: &str = "review";
 /// While the members disagree, one that leaves may change the majority.
 const REVIEW_PAUSE: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);

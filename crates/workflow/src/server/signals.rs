@@ -67,7 +67,7 @@ impl Server {
     /// Drops the signals that have waited long enough for the start. The key stays for as long as that is reported.
     pub(super) async fn expire_early_signals(&mut self, cx: &mut Cx<Self>) -> Outcome {
         let (signals, ttl) = (self.entries().await, definition(cx).early_signals);
-        let Some(first) = signals.first() else { return Outcome::Stop };
+        let Some(first) = signals.first() else { return self.remove_key(cx) };
         // The reminder was for the first, whatever the clock says.
         let now_ms = now_ms(cx).max(first.ended_ms.saturating_add(milliseconds(ttl)));
         let left_ms =

@@ -32,6 +32,7 @@ mod queues;
 mod restarts;
 mod restores;
 mod resume_choices;
+mod resume_fallbacks;
 mod resume_guards;
 mod resume_kept;
 mod resume_maps;

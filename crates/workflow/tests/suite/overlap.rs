@@ -1,8 +1,8 @@
 //! A schedule's policy holds for the runs that an operator resumes, and a run that is lost does not stop it.
 
-use durable::Schedule;
+use durable::{Schedule, Store};
 use sim::SECOND;
-use workflow::{Action, Failure, Filter, Overlap, Resume, Status, Workflow};
+use workflow::{Action, Error, Failure, Filter, Overlap, Resume, Status, Workflow};
 
 use super::builds::Site;
 use super::flows::*;
@@ -38,6 +38,7 @@ async fn resume_all(site: &Site, choices: Resume) {
     assert_eq!(tally.await.unwrap().changed, 3);
 }
 
+#[tier::slow]
 #[test]
 fn resumed_and_rewound_runs_keep_each_policy() {
     for &overlap in Overlap::ALL {
@@ -89,7 +90,8 @@ fn a_resumed_run_goes_on_when_the_runs_before_it_or_its_schedule_are_deleted() {
         assert_eq!(begun(), [0, 1, 0]);
         delete("bills".to_owned()).await?;
         site.world.run_for(61 * SECOND).await;
-        assert_eq!(begun(), [0, 1, 1]);
+        assert_eq!((begun(), ran.most_at_once("bills")), ([0, 1, 1], 1));
+        site.world.run_for(41 * SECOND).await;
         let stored =
             site.with(async |store| store.kind::<()>("workflow:flows").keys("").take(9).await).await?;
         assert_eq!(stored.len(), 2, "{stored:?}");
@@ -97,6 +99,69 @@ fn a_resumed_run_goes_on_when_the_runs_before_it_or_its_schedule_are_deleted() {
     });
 }
 
+#[test]
+fn a_schedule_that_is_set_again_knows_its_working_run() {
+    for end in ["cancel", "terminate", "delete", "expire"] {
+        let short_retention = |kind: Flow| kind.retention(5 * SECOND);
+        on_strict(billing, short_retention, move |site, ran| async move {
+            ran.note("fixed");
+            let set_again = async move |store: Store| {
+                let (bills, schedule) = (run(&store, "bills"), Schedule::every(10 * SECOND));
+                bills.start_on(&schedule, &50).await?;
+                bills.set_overlap(Overlap::Skip).await?;
+                pass(15).await;
+                match end {
+                    "terminate" => bills.terminate().await?,
+                    "delete" => bills.delete().await?,
+                    _ => bills.cancel().await?,
+                };
+                pass(if end == "expire" { 6 } else { 1 }).await;
+                let is_gone = matches!(end, "delete" | "expire");
+                assert_eq!(bills.describe().await == Err(Error::NotFound), is_gone);
+                assert!(bills.start_on(&schedule, &50).await?);
+                let overlap = bills.describe().await?.timetable.unwrap().overlap;
+                assert_eq!(overlap, if is_gone { Overlap::Allow } else { Overlap::Skip });
+                bills.set_overlap(Overlap::Skip).await
+            };
+            site.with(set_again).await?;
+            site.world.run_for(70 * SECOND).await;
+            let begun = ran.all().iter().filter(|noted| noted.starts_with('+')).count();
+            assert_eq!((begun, ran.most_at_once("bills")), (2, 1), "{end}");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn the_resumed_runs_of_a_cancelled_schedule_keep_its_policy() {
+    on_strict(billing, defaults, async |site, ran| {
+        let keys = fail_three(&site, &ran, Overlap::Skip, 4).await;
+        site.cancel("bills").await;
+        resume_all(&site, Resume::new()).await;
+        assert_eq!(site.after(20, "bills").await.timetable, None);
+        assert!(keys.iter().all(|key| ran.count(&format!("-{key}")) == 1));
+        assert_eq!(ran.most_at_once("bills"), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_deleted_schedule_is_removed_although_its_run_has_vanished() {
+    on_strict(billing, defaults, async |site, ran| {
+        let key = fail_three(&site, &ran, Overlap::Skip, 50).await.remove(3);
+        let stored = || site.with(async |store| store.kind::<()>("workflow:flows").keys("").take(9).await);
+        site.with(async |store| run(&store, "bills").delete().await).await?;
+        site.world.run_for(SECOND).await;
+        site.with(async |store| store.kind::<()>("workflow:flows").key(key).delete().await).await?;
+        assert_eq!(stored().await?.len(), 4);
+        site.world.set_clock_ahead("n1", 3_600 * SECOND);
+        site.world.run_for(60 * SECOND).await;
+        assert_eq!(stored().await?.len(), 3);
+        Ok(())
+    });
+}
+
+#[tier::slow]
 #[test]
 fn a_schedule_whose_run_has_vanished_misses_no_time() {
     for overlap in [Overlap::Skip, Overlap::Wait, Overlap::Replace] {

@@ -38,7 +38,7 @@ impl Grammar {
         ];
         let root = maker.root(Group::Saga, parts);
         let cancelled_at = is_cancelled.then(|| 1 + maker.random.below(7));
-        Program { root, signals: maker.signals, cancelled_at, restarts: false }
+        Program { root, signals: maker.signals, cancelled_at, restarts: false, rewords_failures: false }
     }
 
     /// A program whose provider has outages. It begins and ends with the [`COMMON_STEPS`].
@@ -54,7 +54,7 @@ impl Grammar {
         let parts = vec![first, maker.tree(3, &around, None), maker.tree(1, &around, None), last];
         let root = maker.root(outermost, parts);
         let restarts = maker.random.one_in(10);
-        Program { root, signals: maker.signals, cancelled_at: None, restarts }
+        Program { root, signals: maker.signals, cancelled_at: None, restarts, rewords_failures: false }
     }
 }
 
@@ -97,7 +97,7 @@ impl Around {
         use Leaf::*;
         match leaf {
             // A signal has no scope, and is sent to the outermost run.
-            Signal | Race | Payment => !self.has(&[Group::Map, Group::Delegated]),
+            Signal | Race | Payment | Transfer => !self.has(&[Group::Map, Group::Delegated]),
             // One step undoes all effects of a child, so they must have reached the provider when it ends.
             Call | Transaction | Start | SendTo => !self.has(&[Group::Delegated]),
             _ => true,
@@ -155,7 +155,7 @@ impl Maker {
     fn leaf(&mut self, leaf: Leaf, around: &Around) -> Node {
         let seed = self.random.bits();
         let node = self.node(Shape::Leaf(leaf), seed, around);
-        if matches!(leaf, Leaf::Signal | Leaf::Race) {
+        if matches!(leaf, Leaf::Signal | Leaf::Race | Leaf::Transfer) {
             for _ in 0..around.times() {
                 self.signals.push((self.random.below(8), node.id.to_string()));
             }
@@ -166,6 +166,7 @@ impl Maker {
     fn node(&mut self, shape: Shape, seed: u64, around: &Around) -> Node {
         let (outage_percent, is_undoable) = match shape {
             Shape::Group(Group::Alerted, _) | Shape::Leaf(Leaf::Verdict) => (50, false),
+            Shape::Leaf(Leaf::Transfer) => (80, false),
             Shape::Group(Group::Delegated, _) | Shape::Leaf(Leaf::Start | Leaf::SendTo) => (0, true),
             Shape::Group(..) | Shape::Leaf(Leaf::Sleep | Leaf::Signal | Leaf::Flaky) => (0, false),
             Shape::Leaf(_) if around.has(&[Group::Fallback, Group::Alerted, Group::ByHand]) => (35, true),

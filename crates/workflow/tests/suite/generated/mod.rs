@@ -158,6 +158,7 @@ fn programs_that_are_not_deterministic_are_right_or_pause() {
     check(Class { specials, builds: "A", cancels: true, may_pause: true, figures: &["paused"], ..ORDINARY });
 }
 
+#[tier::slow]
 #[test]
 fn deploys_that_would_harm_a_run_pause_it() {
     let specials = &[AddedFailure, AddedVerdict, ChangedKey, MapOfCalls, MapOfInputs, Added];
@@ -177,16 +178,25 @@ fn operated_programs_are_right_through_crashes() {
 }
 
 #[test]
+fn operated_programs_are_right_if_signals_are_their_fallbacks() {
+    let grammar = Grammar { leaves: &[Step, Call, Sleep, Signal, Payment], ..OPERATED.grammar };
+    check(Class { grammar, specials: &[Transfer, Transfer, Transfer], ..OPERATED });
+}
+
+#[tier::slow]
+#[test]
 fn operated_programs_with_tasks_are_right_through_crashes() {
     check(Class { has_tasks: true, figures: &["completed", "resume", "task"], ..OPERATED });
 }
 
+#[tier::slow]
 #[test]
 fn operated_programs_are_right_or_pause_through_deploys() {
     let specials = &[Added, Removed, Swapped, Patched, Renamed];
     check(Class { specials, builds: "ABB", may_pause: true, ..OPERATED });
 }
 
+#[tier::slow]
 #[test]
 fn operated_sagas_of_pairs_are_resumed_without_a_question() {
     let grammar = Grammar {

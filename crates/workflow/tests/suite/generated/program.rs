@@ -14,6 +14,8 @@ pub(super) struct Program {
     pub(super) cancelled_at: Option<u64>,
     /// It has one effect, and restarts before it comes to `root`.
     pub(super) restarts: bool,
+    /// Only its first failure has the plain text. So a resume cannot replay that one, as after a deploy that changes the function.
+    pub(super) rewords_failures: bool,
 }
 
 pub(super) struct Node {
@@ -73,6 +75,8 @@ pub(super) enum Leaf {
     Signal,
     /// A step, and the signal with which the provider confirms it.
     Payment,
+    /// A step, and a signal that takes its place if it fails. Half of them then fail the function for that signal.
+    Transfer,
     /// These send the provider a value: a time, a number, or the receipt of an earlier step.
     Dated,
     Drawn,
@@ -171,8 +175,9 @@ impl Program {
     /// Whether the result of an operation decides which effects follow.
     pub(super) fn has_branches(&self) -> bool {
         let uses = self.root.uses("");
-        uses.iter()
-            .any(|(node, _)| matches!(node.shape, Shape::Leaf(Leaf::Race) | Shape::Group(Group::Fallback, _)))
+        uses.iter().any(|(node, _)| {
+            matches!(node.shape, Shape::Leaf(Leaf::Race | Leaf::Transfer) | Shape::Group(Group::Fallback, _))
+        })
     }
 
     /// The uses of the node with this id.
@@ -267,7 +272,9 @@ impl Node {
         let label = |suffix: &str| self.label(path, suffix);
         match self.shape {
             Shape::Group(Group::Alerted, _)
-            | Shape::Leaf(DroppedChild | Added | Removed | AddedVerdict | ChangedKey) => vec![label("?")],
+            | Shape::Leaf(Transfer | DroppedChild | Added | Removed | AddedVerdict | ChangedKey) => {
+                vec![label("?")]
+            }
             Shape::Group(Group::ByHand, _)
             | Shape::Leaf(
                 Step | Queued | Call | Child | Start | SendTo | Payment | Dated | Drawn | Race | Select

@@ -1,6 +1,6 @@
 //! The outside service, and the ways to it: a step's request, a durable server, and runs that act for another run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -46,6 +46,10 @@ pub(super) struct Account {
     pub(super) run: Option<String>,
     /// A setting that [`Switched`](super::program::Leaf::Switched) reads outside a step.
     pub(super) is_switched: bool,
+    /// Whether the run's function has ever failed.
+    pub(super) has_failed: bool,
+    /// The labels of the effects in whose place the function has taken a signal.
+    pub(super) transfers: BTreeSet<String>,
     /// By key, how many entries of a [`Book`] the ledger has.
     copied: BTreeMap<String, usize>,
 }

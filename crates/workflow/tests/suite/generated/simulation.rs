@@ -96,7 +96,8 @@ async fn simulate(world: World, class: Class) -> sim::Result {
 fn programs(class: Class, count: usize, random: &mut Random) -> Vec<Arc<Program>> {
     let program = |number: usize| {
         if class.operating != Operating::Never {
-            return class.grammar.fallible(random.bits(), class.specials);
+            let rewords_failures = class.begins_at_version_3 && number.is_multiple_of(2);
+            return Program { rewords_failures, ..class.grammar.fallible(random.bits(), class.specials) };
         }
         let special = class.specials[number % class.specials.len()];
         let extra = if class.may_pause { &[] } else { &class.specials[..2] };

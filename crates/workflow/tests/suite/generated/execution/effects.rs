@@ -12,7 +12,7 @@ use workflow::{Failure, Operation, Workflow};
 
 use super::hazards::Shuffled;
 use super::{Code, Done, Execution, Place};
-use crate::generated::ledger::Receipt;
+use crate::generated::ledger::{Event, Receipt};
 use crate::generated::program::{Leaf, Outage, Pairing, Symptom, Wrapping};
 use crate::generated::provider::{
     self, BOOKS, BookMethods, ERRANDS, MAILBOXES, REQUESTS, Reply, Request, ms,
@@ -81,6 +81,7 @@ impl<'a> Place<'a> {
                 self.execution.believe(|belief| _ = belief.results.insert((label, Some(receipt))));
                 Ok(())
             }
+            Leaf::Transfer => self.transfer().await,
             Leaf::Dated => {
                 let now = wf.now(self.name(" date")).await;
                 self.send_value("", now.duration_since(UNIX_EPOCH)?.as_secs()).await
@@ -127,6 +128,28 @@ impl<'a> Place<'a> {
         self.execution.complain_if(reply.receipts.iter().map(|(label, _)| label).ne(labels), MISLED);
         let results = reply.receipts.iter().map(|(label, receipt)| (label.clone(), Some(*receipt)));
         self.execution.believe(|belief| belief.results.extend(results));
+    }
+
+    async fn transfer(&self) -> Result<(), Failure> {
+        let Execution { wf, provider, customer, .. } = *self.execution;
+        let label = self.label("?");
+        match self.act(self.name("a"), vec![label.clone()], 100).await {
+            Err(failure) if failure.is_cancelled() => return Err(failure),
+            Err(_) => self.handle_failures_of(&[(self.node, self.path.clone())]),
+            Ok(_) => {
+                let is_ordered =
+                    |event: &Event| matches!(event, Event::WrittenOff(labels) if labels.contains(&label));
+                let is_paid_twice = provider.with(customer, |account| {
+                    account.transfers.contains(&label) && !account.ledger.events.iter().any(is_ordered)
+                });
+                self.execution
+                    .complain_if(is_paid_twice, "an effect stands beside the signal that has replaced it");
+                return Ok(());
+            }
+        }
+        wf.signal::<()>(self.name("")).await?;
+        provider.with(customer, |account| account.transfers.insert(label));
+        if self.node.seed.is_multiple_of(2) { Err("the verdict is no".into()) } else { Ok(()) }
     }
 
     async fn send_value(&self, suffix: &str, value: u64) -> Result<(), Failure> {

@@ -87,6 +87,15 @@ pub(super) async fn interpret(wf: Workflow, order: Order) -> Result<Results, Fai
     }
     let outcome = place.execute().await;
 
+    let rewords = program.rewords_failures && order.part.is_empty();
+    let has_failed = || provider.with(customer, |account| std::mem::replace(&mut account.has_failed, true));
+    let outcome = match outcome {
+        Err(failure) if rewords && !failure.is_cancelled() && has_failed() => {
+            Err(Failure::new(format!("again: {failure}")))
+        }
+        outcome => outcome,
+    };
+
     let belief = execution.belief.lock().unwrap().clone();
     let mut results = belief.results.clone();
     provider.with(customer, |account| {

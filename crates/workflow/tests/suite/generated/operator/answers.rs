@@ -1,4 +1,6 @@
 //! Truthful answers to the questions of a resume. The facts come from the ledger, and `show` has the names to type.
+//!
+//! Only what a question offers is an answer. If the truth is not among that, the question stays or the oracle finds the harm.
 
 use workflow::{Entry, Resume, Run, Sort};
 
@@ -82,6 +84,9 @@ impl Answers {
         let shown = case.show().await?;
         match question {
             Question::Handled if is_handled(case, &shown, keeps[0]) => self.keep(keeps[0]),
+            Question::Signal if keeps.get(1).is_some_and(|failed| is_handled(case, &shown, failed)) => {
+                self.keep(keeps[1]);
+            }
             Question::Signal if self.keeps_signal(case, &shown[0], keeps[0]) => self.keep(keeps[0]),
             Question::Time if !keeps[0].contains(" start#") => self.keep(keeps[0]),
             Question::Timeout => self.keep(keeps[0]),
@@ -121,8 +126,17 @@ impl Answers {
         Ok(true)
     }
 
+    /// A question offers `keep` with one name, or with each name that it lists.
     fn keep(&mut self, name: &str) {
-        self.choose(|choices| choices.keep(name));
+        let question = self.questions.last().unwrap();
+        let listed = last_part(name.rsplit_once('#').map_or(name, |(name, _)| name));
+        let is_listed = question
+            .split(" ran after")
+            .next()
+            .is_some_and(|list| list != question && list.contains(&format!("`{listed}`")));
+        if is_listed || question.contains(&format!("`keep {name}`")) {
+            self.choose(|choices| choices.keep(name));
+        }
     }
 
     fn precedes_target(&self, case: &Case, shown: &Shown, operation: &str) -> bool {
