@@ -25,6 +25,7 @@ spec:
       app: app
 ---
 # All nodes share the archive, so its storage class must support ReadWriteMany.
+# Kubernetes starts no pod while this volume is away. An archive in a bucket needs no volume, and never delays a start.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -27,6 +27,8 @@ pub struct History {
     pub(super) unreadable: BTreeMap<GroupId, BTreeSet<Object>>,
     /// Of some marks whose stamps were ahead of the time of day. [`around`](Self::around) adds those that decide one time.
     labels: Vec<Label>,
+    /// The newest stamp of the first listing. Every shard that seemed to lag behind it was listed again afterwards.
+    listed_until: u64,
 }
 
 /// A time in which the store can be restored to any millisecond.
@@ -58,17 +60,30 @@ impl Archive {
     }
 
     async fn list_history(&self) -> Result<History, ArchiveError> {
+        let first = self.list_groups(BTreeMap::new()).await?;
+        if first.latest_stamp().is_ok() {
+            return Ok(first);
+        }
+        // The store goes on during a listing, so the groups that it has passed first may only seem to lag.
+        let is_current =
+            |group: &Group| group.chains().last().is_some_and(|chain| !first.lags(chain.end.stamp));
+        let mut current = first.groups.clone();
+        current.retain(|_, group| is_current(group));
+        Ok(History { listed_until: first.listed_until, ..self.list_groups(current).await? })
+    }
+
+    /// Adds all groups that are not yet known.
+    async fn list_groups(&self, mut groups: BTreeMap<GroupId, Arc<Group>>) -> Result<History, ArchiveError> {
         let names = self.list_top().await?;
         let store =
             self.identify(&names)?.ok_or_else(|| ArchiveError::Empty { location: self.to_string() })?;
         let ids = names.iter().filter_map(|name| GroupId::parse(name)).filter(|id| id.store == store.id);
-        let mut ids = BTreeSet::from_iter(ids);
+        let mut ids = BTreeSet::from_iter(ids.filter(|id| !groups.contains_key(id)));
         let list = |id| async move {
             let mut listing = Listing::new(self, id);
             let group = self.summarize(&mut listing, &BTreeSet::new()).await?;
             Ok::<_, ArchiveError>((id, Arc::new(group), listing.page_max))
         };
-        let mut groups = BTreeMap::new();
         let mut at_once = 1;
         while !ids.is_empty() {
             let next = Vec::from_iter(std::iter::from_fn(|| ids.pop_first()).take(at_once));
@@ -89,7 +104,9 @@ impl History {
             let marks = group.timeline.ahead().flat_map(|ahead| [ahead.first, ahead.last]);
             labels.extend(marks.chain(group.edges()).filter_map(Mark::label));
         }
-        let mut history = Self { archive, store, groups, unreadable: BTreeMap::new(), labels: Vec::new() };
+        let mut history =
+            Self { archive, store, groups, unreadable: BTreeMap::new(), labels: Vec::new(), listed_until: 0 };
+        history.listed_until = history.newest().map_or(0, |mark| mark.stamp);
         history.add_labels(labels);
         history
     }
@@ -287,12 +304,16 @@ impl History {
         if let Some(end) = successors.map(|chain| chain.end.stamp).filter(|end| *end < stamp).min() {
             return Err(ArchiveError::Incomplete { nearest: self.nearest(end).expect("it has a point") });
         }
-        let newest = self.time_of(self.newest().map_or(stamp, |mark| mark.stamp));
-        let nearest = self.time_of(stamp);
-        match sources.iter().any(is_cut_short) || newest > nearest + Duration::from_millis(SPREAD_MAX_MS) {
-            true => Err(ArchiveError::Incomplete { nearest }),
+        match sources.iter().any(is_cut_short) || self.lags(stamp) {
+            true => Err(ArchiveError::Incomplete { nearest: self.time_of(stamp) }),
             false => Ok(stamp),
         }
+    }
+
+    /// Whether a shard that ends with this stamp has missed an upload.
+    fn lags(&self, stamp: u64) -> bool {
+        let newest = self.newest().map_or(0, |mark| mark.stamp).min(self.listed_until);
+        self.time_of(newest) > self.time_of(stamp) + Duration::from_millis(SPREAD_MAX_MS)
     }
 
     /// The time of the nearest point that can be restored.

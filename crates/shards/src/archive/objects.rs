@@ -18,6 +18,8 @@ use super::requests::is_permanent;
 /// waiting cannot help, as `PermissionDenied`, `InvalidInput` and `Unsupported` do. No error may contain a secret.
 pub trait Objects: Send + Sync + 'static {
     /// Stores an object durably. It must never be visible in part. If it exists, it has the same bytes.
+    ///
+    /// It may refuse to replace one, with `AlreadyExists` or `PermissionDenied`. The caller then reads the object, and compares it.
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, io::Result<()>>;
 
     /// Reads an object. The error for a missing one has the kind `NotFound`.

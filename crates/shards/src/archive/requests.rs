@@ -69,7 +69,7 @@ impl Archive {
 
     pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), ArchiveError> {
         let lane = self.requests.lane(bytes.len());
-        self.request(Some(lane), transfer_limit(bytes.len()), || self.objects.put(name, bytes.clone())).await
+        self.request(Some(lane), transfer_limit(bytes.len()), || self.put_unless_present(name, &bytes)).await
     }
 
     /// `None` if it is missing.
@@ -107,6 +107,21 @@ impl Archive {
 
     pub(super) fn unusable(&self, error: &io::Error) -> ArchiveError {
         ArchiveError::Unusable { location: self.to_string(), reason: with_causes(error) }
+    }
+
+    /// An earlier upload may have succeeded without an answer, and a place with a retention policy refuses to replace its object.
+    fn put_unless_present<'a>(&'a self, name: &'a str, bytes: &'a Bytes) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move {
+            match self.objects.put(name, bytes.clone()).await {
+                // After any other error, the object may be readable and not yet durable.
+                Err(refusal) if is_permanent(&refusal) => {
+                    attempt::allow(transfer_limit(bytes.len()));
+                    let is_present = self.objects.get(name).await.is_ok_and(|stored| stored == bytes);
+                    if is_present { Ok(()) } else { Err(refusal) }
+                }
+                uploaded => uploaded,
+            }
+        })
     }
 
     fn get_if_present<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Option<Bytes>>> {
@@ -251,6 +266,7 @@ pub(super) fn is_permanent(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::PermissionDenied
+            | ErrorKind::AlreadyExists
             | ErrorKind::InvalidInput
             | ErrorKind::Unsupported
             | ErrorKind::NotFound

@@ -74,8 +74,14 @@ fn rejected(status: u16, code: &str, permission: &str) -> io::Error {
         (507, _) | (_, "QuotaExceeded") => {
             (ErrorKind::StorageFull, "it is full: add space, or shorten `keep`")
         }
-        (408 | 409 | 429 | 499.., _) | (_, "SlowDown" | "RequestTimeout" | "IncompleteBody") => {
+        (408 | 429 | 499.., _)
+        | (409, "OperationAborted" | "ConditionalRequestConflict")
+        | (_, "SlowDown" | "RequestTimeout" | "IncompleteBody") => {
             (ErrorKind::Other, "it is overloaded or unavailable: try again later")
+        }
+        // R2 answers so for a bucket lock.
+        (409, _) | (_, "RetentionPolicyNotMet" | "ObjectLockedByBucketPolicy") => {
+            (ErrorKind::PermissionDenied, "the object is locked, and can be neither replaced nor deleted")
         }
         (401 | 403, _) => (ErrorKind::PermissionDenied, refused.as_str()),
         (404, _) => (ErrorKind::NotFound, "it has no such path: check the bucket's name and AWS_ENDPOINT"),

@@ -1,6 +1,7 @@
 //! Which points a listing restores, and what pruning keeps. Stamps are whole seconds here, and each entry has its index as its stamp.
 
 mod aged;
+mod live;
 mod merges;
 
 use std::collections::BTreeSet;

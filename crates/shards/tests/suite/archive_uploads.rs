@@ -223,8 +223,9 @@ fn leader_changes_splits_and_lost_disks_leave_no_gap_and_at_most_ten_seconds_at_
     println!("at most {:.1?} of writes were at risk", WORST.lock().unwrap());
 }
 
-const SEEDS: u64 = 2;
+const SEEDS: u64 = tier::pick!(1, 2);
 
+#[tier::slow]
 #[test]
 fn uploads_go_on_while_a_check_lists_the_archive() {
     in_a_world(|world| async move {
@@ -264,6 +265,7 @@ fn a_hole_in_the_archived_log_is_followed_by_a_new_image() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_rebuilt_replica_leads_while_the_archive_hangs_and_leaves_no_gap() {
     in_a_world(|world| async move {
@@ -286,6 +288,7 @@ fn a_rebuilt_replica_leads_while_the_archive_hangs_and_leaves_no_gap() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_split_does_not_outrun_the_archive() {
     in_a_world(|world| async move {

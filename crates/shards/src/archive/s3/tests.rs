@@ -57,6 +57,22 @@ async fn a_bucket_with_object_lock_gets_checksums() {
 }
 
 #[tokio::test]
+async fn an_upload_that_a_lock_refuses_succeeds_if_the_object_is_there() {
+    for (status, code) in [(403, "RetentionPolicyNotMet"), (409, "ObjectLockedByBucketPolicy")] {
+        let refusal = error(code);
+        let upload = async |stored| {
+            let (archive, _) = bucket(&[(status, &refusal), (status, &refusal), stored]);
+            archive.patient().put("a", "rows".into()).await
+        };
+        upload((200, "rows")).await.unwrap();
+        for stored in [(200, "other rows"), (404, "")] {
+            let text = upload(stored).await.unwrap_err().to_string();
+            assert!(text.contains("locked") && text.contains(code), "{text}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_bucket_without_bulk_delete_gets_single_requests() {
     for status in [400, 404, 405] {
         let (archive, heads) = bucket(&[(status, ""), (204, ""), (404, &error("NoSuchKey"))]);
@@ -73,9 +89,13 @@ async fn a_bucket_without_bulk_delete_gets_single_requests() {
 #[tokio::test]
 async fn a_refused_deletion_names_the_permission_and_object_lock() {
     let locked = "<DeleteResult><Error><Key>shop/a</Key><Code>AccessDenied</Code><Message>no</Message></Error></DeleteResult>";
-    let (archive, _) = bucket(&[(200, locked), (403, &error("AccessDenied"))]);
-    let text = archive.delete_all(&["a".to_owned()]).await.unwrap_err().to_string();
-    assert!(text.contains("s3:DeleteObject") && text.contains("Object Lock"), "{text}");
+    for (status, code, cause) in
+        [(403, "AccessDenied", "s3:DeleteObject"), (409, "ObjectLockedByBucketPolicy", "locked")]
+    {
+        let (archive, _) = bucket(&[(200, locked), (status, &error(code))]);
+        let text = archive.delete_all(&["a".to_owned()]).await.unwrap_err().to_string();
+        assert!(text.contains(cause) && text.contains("Object Lock"), "{text}");
+    }
 }
 
 #[tokio::test]
