@@ -112,7 +112,7 @@ fn run(cli: Cli, format: Format) -> Result<()> {
         }
         Some(Command::Start(start)) => {
             log::begin_non_blocking("info")?;
-            allow_connections();
+            clusterluck::netkernel::open_files::raise_limit();
             // One thread is ample for a stock node. Waking a second thread for each message of an idle cluster would
             // cost more than the message.
             on(runtime(Builder::new_current_thread())?, start.run(options, format))
@@ -123,7 +123,7 @@ fn run(cli: Cli, format: Format) -> Result<()> {
         }
         Some(Command::Proxy(proxy)) => {
             log::begin("off")?;
-            allow_connections();
+            clusterluck::netkernel::open_files::raise_limit();
             on(runtime(Builder::new_current_thread())?, proxy.run(options, format))
         }
         Some(Command::Cookie(command)) => command.run(options)?.print(format),
@@ -142,22 +142,3 @@ fn on(runtime: Runtime, work: impl Future<Output = Result<()>>) -> Result<()> {
     runtime.shutdown_timeout(Duration::ZERO);
     result
 }
-
-/// Raises the limit of open files for a large mesh. Shells and services start with a soft limit of 1,024.
-fn allow_connections() {
-    #[cfg(unix)]
-    {
-        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-        let limit = getrlimit(Resource::Nofile);
-        let wanted = limit.maximum.map_or(FILES, |most| most.min(FILES));
-        if limit.current.is_some_and(|now| now < wanted) {
-            // If that fails, the old limit stays, which is enough for most clusters.
-            let _refused = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit });
-        }
-    }
-}
-
-/// Two connections to each of 4,096 members, as during a reconnection, and some for operators, disk and metrics. macOS
-/// allows no more than 10,240.
-#[cfg(unix)]
-const FILES: u64 = 10_240;

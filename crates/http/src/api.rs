@@ -101,7 +101,7 @@ impl Api {
         self
     }
 
-    /// How many streams and waits for a result may be open at once. Default 10,000.
+    /// How many streams and waits for a result may be open at once. Default 10,000. A low hard limit of open files allows fewer.
     pub fn streams(mut self, limit: usize) -> Self {
         self.streams_max = limit;
         self

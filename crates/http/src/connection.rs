@@ -21,17 +21,15 @@ use hyper_util::rt::TokioIo;
 use netkernel::host;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tower_service::Service;
 
+use crate::connections::{Activity, Stage};
 use crate::problem::{Cause, MEDIA_TYPE, Problem};
 use crate::serving::Draining;
 
 pub(crate) struct Shared {
     pub(crate) router: Router,
     pub(crate) draining: Draining,
-    /// The listener has closed, and idle connections follow.
-    pub(crate) closing: CancellationToken,
 }
 
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -40,22 +38,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
 
 /// A socket that notes what its client does. Clones share it.
 #[derive(Clone)]
-struct Watched(Arc<Mutex<State>>);
+struct Watched {
+    state: Arc<Mutex<State>>,
+    activity: Arc<Activity>,
+}
 
 struct State {
     socket: Box<dyn Socket>,
-    stage: Stage,
     /// Since when the client has read nothing.
     stalled: Option<Instant>,
-}
-
-/// With when it began.
-#[derive(Clone, Copy)]
-enum Stage {
-    Idle(Instant),
-    Head(Instant),
-    /// The route has its own limits.
-    Responding,
 }
 
 /// The connection is idle when it is dropped.
@@ -64,24 +55,24 @@ struct Responding(Watched);
 pub(crate) async fn serve(
     socket: Box<dyn Socket>,
     peer: impl Clone + Send + Sync + 'static,
+    activity: Arc<Activity>,
     shared: &Shared,
 ) {
-    let mut socket =
-        Watched(Arc::new(Mutex::new(State { socket, stage: Stage::Head(Instant::now()), stalled: None })));
+    let mut socket = Watched { state: Arc::new(Mutex::new(State { socket, stalled: None })), activity };
     let has_expired = host::select! {
         biased;
         () = respond(&socket, peer, shared) => false,
         () = socket.expired() => true,
     };
     // After an upgrade, such as to a WebSocket, its route has the socket.
-    if Arc::strong_count(&socket.0) == 1 {
+    if Arc::strong_count(&socket.state) == 1 {
         let _the_client_may_be_gone = tokio::time::timeout(LINGER, socket.close(has_expired)).await;
     }
 }
 
 async fn respond(socket: &Watched, peer: impl Clone + Send + Sync + 'static, shared: &Shared) {
     let service = service_fn(|mut request: Request<Incoming>| {
-        socket.lock().stage = Stage::Responding;
+        *socket.activity.stage() = Stage::Responding;
         let responding = Responding(socket.clone());
         request.extensions_mut().insert(shared.draining.clone());
         request.extensions_mut().insert(ConnectInfo(peer.clone()));
@@ -106,7 +97,7 @@ async fn respond(socket: &Watched, peer: impl Clone + Send + Sync + 'static, sha
     let ended = host::select! {
         biased;
         ended = connection.as_mut() => ended,
-        () = shared.closing.cancelled() => {
+        () = socket.activity.closing.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
@@ -118,13 +109,13 @@ async fn respond(socket: &Watched, peer: impl Clone + Send + Sync + 'static, sha
 
 impl Watched {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// It looks again after the shortest limit, so a request costs no timer.
     async fn expired(&self) {
         loop {
-            let deadline = self.lock().deadline();
+            let deadline = self.deadline();
             if deadline <= Instant::now() {
                 return;
             }
@@ -134,7 +125,8 @@ impl Watched {
 
     /// Closing with unread bytes would reset the connection, and the client could lose its answer.
     async fn close(&mut self, has_expired: bool) -> io::Result<()> {
-        if has_expired && matches!(*self.lock(), State { stage: Stage::Head(_), stalled: None, .. }) {
+        let is_in_head = matches!(*self.activity.stage(), Stage::Head(_));
+        if has_expired && is_in_head && self.lock().stalled.is_none() {
             let problem = Problem::new(
                 Cause::TooSlow,
                 format!("the request's head has not arrived within {HEAD_WITHIN:?}"),
@@ -157,25 +149,23 @@ impl Watched {
         state.stalled = written.is_pending().then(|| state.stalled.unwrap_or_else(Instant::now));
         written
     }
-}
 
-impl State {
     fn deadline(&self) -> Instant {
-        let of_stage = match self.stage {
+        let of_stage = match *self.activity.stage() {
             Stage::Idle(since) => Some(since + IDLE_MAX),
             Stage::Head(since) => Some(since + HEAD_WITHIN),
             Stage::Responding => None,
         };
         of_stage
             .into_iter()
-            .chain(self.stalled.map(|since| since + STALL_MAX))
+            .chain(self.lock().stalled.map(|since| since + STALL_MAX))
             .fold(Instant::now() + HEAD_WITHIN, Instant::min)
     }
 }
 
 impl Drop for Responding {
     fn drop(&mut self) {
-        self.0.lock().stage = Stage::Idle(Instant::now());
+        *self.0.activity.stage() = Stage::Idle(Instant::now());
     }
 }
 
@@ -185,10 +175,10 @@ impl AsyncRead for Watched {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let state = &mut *self.lock();
-        let read = Pin::new(&mut state.socket).poll_read(context, buffer);
-        if read.is_ready() && matches!(state.stage, Stage::Idle(_)) {
-            state.stage = Stage::Head(Instant::now());
+        let read = Pin::new(&mut self.lock().socket).poll_read(context, buffer);
+        let mut stage = self.activity.stage();
+        if read.is_ready() && matches!(*stage, Stage::Idle(_)) {
+            *stage = Stage::Head(Instant::now());
         }
         read
     }

@@ -16,9 +16,9 @@ use tokio::sync::Semaphore;
 
 use crate::api::{Action, Api, Authorize, Target};
 use crate::endpoint::{Answer, Endpoint, Endpoints, Path};
-use crate::openapi;
 use crate::problem::{Cause, Executed, Problem};
 use crate::request::{Bodies, Request};
+use crate::{connections, openapi};
 
 pub(crate) struct Dispatcher {
     endpoints: Endpoints,
@@ -31,7 +31,9 @@ pub(crate) struct Dispatcher {
 impl Dispatcher {
     pub(crate) fn router(mut api: Api, authorize: Box<Authorize>) -> Router {
         api.add(openapi::endpoint(&api));
-        let streams = Arc::new(Semaphore::new(api.streams_max.min(Semaphore::MAX_PERMITS)));
+        let streams = Arc::new(Semaphore::new(
+            api.streams_max.min(connections::streams_max()).min(Semaphore::MAX_PERMITS),
+        ));
         let dispatcher = Self {
             endpoints: api.endpoints,
             authorize,

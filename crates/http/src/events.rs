@@ -43,15 +43,18 @@ pub(crate) fn respond(request: &Request, source: Result<impl Source, Problem>) -
     let opened = stream::iter([Event::default().retry(jitter(RECONNECT_AFTER))]);
     let events = match source.and_then(|source| Ok((source, request.stay_open()?))) {
         Err(problem) if problem.is_fault_of_client() => return Err(problem),
-        Err(problem) => stream::iter([of_problem(&problem)]).boxed(),
+        // The client would keep the connection for its next attempt.
+        Err(problem) => {
+            let events = opened.chain(stream::iter([of_problem(&problem)])).map(Ok::<_, Infallible>);
+            return Ok(([("connection", "close")], Sse::new(events)).into_response());
+        }
         Ok(open) => stream::unfold(Some(open), async |open| {
             let (mut source, counted) = open?;
             match source.next().await {
                 Ok(event) => Some((event?, Some((source, counted)))),
                 Err(problem) => Some((of_problem(&problem), None)),
             }
-        })
-        .boxed(),
+        }),
     };
     let events =
         opened.chain(events.take_until(request.end_after(jitter(LIFETIME)))).map(Ok::<_, Infallible>);

@@ -39,6 +39,7 @@
 
 mod api;
 mod connection;
+mod connections;
 mod dispatch;
 mod endpoint;
 mod events;

@@ -7,21 +7,25 @@ use std::time::Duration;
 use axum::Router;
 use axum::serve::{Listener, ListenerExt};
 use netkernel::host::{Panics, StopGuard, Tasks};
+use netkernel::open_files;
 use thiserror::Error;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::{self, Shared};
+use crate::connections::Connections;
 
 /// An HTTP/1.1 server. Dropping it closes all its connections.
 ///
-/// It takes 16,384 connections. It closes one that takes 10 s for the head of a request, reads nothing of a response for 30 s, or is
+/// It closes a connection that takes 10 s for the head of a request, reads nothing of a response for 30 s, or is
 /// idle for 11 minutes. Routes can extract `ConnectInfo`.
+///
+/// It raises the process's soft [limit of open files](open_files), and leaves a quarter of that to the rest of the process.
+/// When it is full, or has 16,384 connections, it closes those that have been idle longest.
 #[must_use = "the server stops when it is dropped"]
 pub struct Serving {
     shared: Arc<Shared>,
-    room: Arc<Semaphore>,
+    connections: Arc<Connections>,
     tasks: Tasks,
     _guard: StopGuard,
 }
@@ -62,19 +66,16 @@ impl Serving {
     ///
     /// Outside a tokio runtime.
     pub fn on(listener: impl Listener<Addr: Clone + Sync + 'static>, router: Router) -> Self {
+        open_files::raise_limit();
         let tasks = Tasks::new("the HTTP server", Panics::default());
-        let shared = Arc::new(Shared {
-            router: router.with_state(()),
-            draining: Draining::default(),
-            closing: CancellationToken::new(),
-        });
-        let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let accepting = accept(listener, Arc::clone(&shared), Arc::clone(&room), tasks.clone());
-        let accepting = shared.closing.clone().run_until_cancelled_owned(accepting);
+        let shared = Arc::new(Shared { router: router.with_state(()), draining: Draining::default() });
+        let connections = Arc::<Connections>::default();
+        let accepting = accept(listener, Arc::clone(&shared), Arc::clone(&connections), tasks.clone());
+        let accepting = connections.closing.clone().run_until_cancelled_owned(accepting);
         tasks.spawn(async {
             accepting.await;
         });
-        Self { shared, room, _guard: tasks.guard(), tasks }
+        Self { shared, connections, _guard: tasks.guard(), tasks }
     }
 
     /// Stops within this time. Call it once the process reports that it is not ready.
@@ -89,9 +90,9 @@ impl Serving {
         self.shared.draining.0.cancel();
         let notice = (within / 3).min(NOTICE_MAX);
         tokio::time::sleep(notice).await;
-        self.shared.closing.cancel();
+        self.connections.closing.cancel();
         let _the_rest_is_counted = tokio::time::timeout(within - notice, self.tasks.wait()).await;
-        match CONNECTIONS_MAX - self.room.available_permits() {
+        match self.connections.count() {
             0 => Ok(()),
             connections => Err(Unfinished { connections }),
         }
@@ -102,16 +103,16 @@ impl Serving {
 async fn accept(
     mut listener: impl Listener<Addr: Clone + Sync + 'static>,
     shared: Arc<Shared>,
-    room: Arc<Semaphore>,
+    connections: Arc<Connections>,
     tasks: Tasks,
 ) {
     loop {
         let (socket, peer) = listener.accept().await;
-        let counted = Arc::clone(&room).acquire_owned().await;
+        let admitted = connections.admit().await;
         let shared = Arc::clone(&shared);
         tasks.spawn_request(async move {
-            connection::serve(Box::new(socket), peer, &shared).await;
-            drop(counted);
+            connection::serve(Box::new(socket), peer, Arc::clone(&admitted.activity), &shared).await;
+            drop(admitted);
         });
     }
 }
@@ -122,6 +123,5 @@ impl fmt::Debug for Serving {
     }
 }
 
-const CONNECTIONS_MAX: usize = 16_384;
 /// Three failed probes at Kubernetes' default period.
 const NOTICE_MAX: Duration = Duration::from_secs(30);

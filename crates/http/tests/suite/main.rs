@@ -3,6 +3,8 @@
 
 mod calls;
 mod connections;
+#[cfg(target_os = "linux")]
+mod open_files;
 mod runs;
 mod service;
 mod streams;

@@ -1,0 +1,85 @@
+//! More clients than a process has file descriptors. The server is this program again, under a low limit.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+
+use clusterluck::app::prelude::*;
+use testkit::{PATIENCE, Process, this_test};
+
+use super::service::*;
+
+/// For a line of its input, it prints how many further files it can open.
+#[tokio::main(flavor = "current_thread")]
+async fn serve(folder: &str) {
+    let builder = Cluster::builder("one").cookie(Cookie::generate().unwrap()).data_dir(folder);
+    let node = App::new().server(ACCOUNTS).shards(1).start(builder).await.unwrap();
+    let router =
+        node.http().server(ACCOUNTS).follow(NOTES).timeout(PATIENCE).allow_anyone().router().unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    println!("\nport {}", listener.local_addr().unwrap().port());
+    let _serving = http_api::Serving::start(listener, router);
+    let count_files = || {
+        for _ in std::io::stdin().lines() {
+            println!("free {}", 256 - std::fs::read_dir("/proc/self/fd").unwrap().count());
+        }
+    };
+    tokio::task::spawn_blocking(count_files).await.unwrap();
+}
+
+fn number_after(server: &mut Process, label: &str) -> u16 {
+    std::iter::repeat_with(|| server.line().unwrap())
+        .find_map(|line| line.strip_prefix(label)?.parse().ok())
+        .unwrap()
+}
+
+/// Returns the connection, and the head of its response.
+fn ask(port: u16, request: &str, body: &str) -> (TcpStream, String) {
+    let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let headers = format!("content-type: application/json\r\ncontent-length: {}", body.len());
+    socket.write_all(format!("{request} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes()).unwrap();
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        let mut byte = [0];
+        socket.read_exact(&mut byte).unwrap();
+        head.extend(byte);
+    }
+    (socket, String::from_utf8(head).unwrap())
+}
+
+#[test]
+fn clients_leave_descriptors_to_the_node_and_idle_ones_go_first() {
+    if let Ok(folder) = std::env::var(FOLDER) {
+        return serve(&folder);
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"ulimit -Sn 64; ulimit -Hn 256; exec "$0" "$@""#]);
+    command.args(this_test("open_files::clients_leave_descriptors_to_the_node_and_idle_ones_go_first"));
+    let mut server = Process::spawn(command.env(FOLDER, folder.path())).unwrap();
+    let port = number_after(&mut server, "port ");
+
+    let mut streams = Vec::from_iter((0..160).map(|_| ask(port, "GET /servers/accounts/ada/notes", "")));
+    streams.retain(|(_, head)| !head.contains("connection: close"));
+    assert_eq!(streams.len(), 144);
+    let mut idle = Vec::from_iter((0..120).map(|_| ask(port, "GET /nothing", "").0));
+    assert_eq!(idle[0].read(&mut [0]).unwrap(), 0, "the oldest is closed");
+    server.send("count").unwrap();
+    let free = number_after(&mut server, "free ");
+    assert!((60..=112).contains(&free), "{free} descriptors are free");
+
+    let (_, head) = ask(port, "POST /servers/accounts/ada/add", r#"{"amount": "1", "note": "paid"}"#);
+    assert!(head.contains("200 OK"), "{head}");
+    for (stream, _) in &mut streams {
+        let mut text = String::new();
+        while !text.contains("paid") {
+            let mut bytes = [0; 512];
+            let count = stream.read(&mut bytes).unwrap();
+            assert!(count > 0, "a stream has ended: {text}");
+            text += &String::from_utf8_lossy(&bytes[..count]);
+        }
+    }
+}
+
+const FOLDER: &str = "TEST_SERVER_FOLDER";
