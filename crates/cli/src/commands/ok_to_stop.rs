@@ -33,7 +33,9 @@ impl OkToStop {
         let deadline = Instant::now() + self.wait.unwrap_or_default();
         let mut progress = Progress::new(session.format);
         let risks = loop {
-            let risks = if_known(session.ask_on_within(None, &question, CENSUS_WITHIN).await)?.with_context(
+            // A busy node may use all the time that the operator has given.
+            let within = CENSUS_WITHIN + deadline.saturating_duration_since(Instant::now());
+            let risks = if_known(session.ask_on_within(None, &question, within).await)?.with_context(
                 || {
                     format!(
                         "`{}` runs an older release, which does not support this check: ask an upgraded member",

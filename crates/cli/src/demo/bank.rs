@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::PATIENCE;
 use super::nodes::{IDS, Nodes};
 use super::stage::Stage;
 use crate::account::{Account, Balance, Deposit, KIND};
@@ -179,8 +180,6 @@ const DEPOSITORS: usize = 4;
 /// Between two faults.
 const CALM_DEPOSITS: usize = 200;
 const PAUSE: Duration = Duration::from_millis(if cfg!(debug_assertions) { 20 } else { 2 });
-/// A deposit outlasts the restart of all nodes, also on a busy machine.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {

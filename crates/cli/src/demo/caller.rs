@@ -8,6 +8,7 @@ use clusterluck::genserver::Locate;
 use clusterluck::netkernel::NodeId;
 use tokio::time::Instant;
 
+use super::PATIENCE;
 use crate::echo::{self, Echo, Heard, Say};
 
 /// Calls through a client of the cluster, which is not a member.
@@ -30,8 +31,8 @@ impl Caller {
         let holders = self.holders(key);
         let request = Say { text: key.to_owned() };
         let call = self.client.call_holder::<Echo, _>(key.as_bytes(), REPLICAS, echo::NAME, request);
-        // An echo is idempotent.
-        let Heard { text, node, .. } = call.idempotent().timeout(WITHIN).await.context(key.to_owned())?;
+        // An echo is idempotent. The next replica gets it when a connection breaks, and not when the owner is slow.
+        let Heard { text, node, .. } = call.idempotent().timeout(PATIENCE).await.context(key.to_owned())?;
         let by = holders.iter().find(|holder| holder.as_str() == node);
         let (Some(owner), Some(by), true) = (holders.first(), by, text == key) else {
             bail!("the replicas of `{key}` are {holders:?}, but `{node}` answered `{text}`");
@@ -53,5 +54,3 @@ impl Caller {
 
 /// The owner and two more.
 pub(super) const REPLICAS: usize = 3;
-/// Two seconds for each of them.
-const WITHIN: Duration = Duration::from_secs(6);

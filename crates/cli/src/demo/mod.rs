@@ -12,6 +12,7 @@ mod script;
 mod stage;
 
 use std::fmt;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -95,3 +96,6 @@ async fn clean_up(stage: &mut Stage, nodes: Nodes, folder: TempDir) -> Result<()
     stage.done("all nodes are stopped, and their files are removed", began.elapsed());
     Ok(())
 }
+
+/// No claim is about speed. So each wait ends with its fact, and this one limit only reports a hang.
+const PATIENCE: Duration = Duration::from_secs(60);

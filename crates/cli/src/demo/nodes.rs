@@ -11,6 +11,7 @@ use clusterluck::netkernel::{Address, Cookie, KeyRing};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::PATIENCE;
 use super::kept::{Kept, KeptNode};
 use super::process::{Common, Process, log_tail};
 use crate::proxy::Network;
@@ -71,7 +72,7 @@ impl Nodes {
 
     /// A client that no partition affects.
     pub(super) async fn client(&self) -> Result<Client> {
-        let builder = Client::builder().cookie(self.common.cookie.clone()).ring(RING);
+        let builder = Client::builder().cookie(self.common.cookie.clone()).ring(RING).within(PATIENCE);
         let builder = builder.transport(self.network.bypass());
         let seeds = self.running.iter().map(|node| node.address.to_string());
         let client = seeds.fold(builder, clusterluck::client::Builder::seed).connect().await;
@@ -227,13 +228,13 @@ async fn stop(nodes: Vec<Process>) -> Result<()> {
 
 /// Polls until the condition holds, or times out.
 pub(super) async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Result<Option<T>>) -> Result<T> {
-    let deadline = Instant::now() + CLAIM_TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     loop {
         if let Some(answer) = ask().await? {
             return Ok(answer);
         }
         if Instant::now() > deadline {
-            bail!("timed out after {CLAIM_TIMEOUT:?} waiting until {what}");
+            bail!("timed out after {PATIENCE:?} waiting until {what}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -243,6 +244,4 @@ pub(super) const IDS: [&str; 5] = ["ash", "birch", "cedar", "dogwood", "elm"];
 pub(super) const RING: &str = "demo";
 pub(super) const COOKIE_FILE: &str = "cookie";
 
-/// How long a claim may take to become true before the demo fails.
-const CLAIM_TIMEOUT: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(debug_assertions) { 50 } else { 5 });

@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout};
 
-use super::bank::PATIENCE;
+use super::PATIENCE;
 use super::nodes::Nodes;
 use super::stage::Stage;
 use crate::account::{self, Account, Balance, Deposit, Withdraw};

@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use clusterluck::control::{Client, Command as ControlCommand};
@@ -12,6 +11,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 
+use super::PATIENCE;
 use crate::commands::start::STAY;
 
 /// The settings that all nodes of the demo share.
@@ -48,14 +48,14 @@ impl Process {
         let mut child =
             spawn(common, id, front, meet).with_context(|| format!("cannot start a process for `{id}`"))?;
         let life = child.stdin.take();
-        let ready = tokio::time::timeout(READY_WITHIN, ready_line(&mut child)).await;
+        let ready = tokio::time::timeout(PATIENCE, ready_line(&mut child)).await;
         let (address, listens_at) = match ready {
             Ok(Ok(addresses)) => addresses,
             Ok(Err(error)) => return Err(abandoned(child, error, id).await),
-            Err(_) => return Err(abandoned(child, anyhow!("not ready after {READY_WITHIN:?}"), id).await),
+            Err(_) => return Err(abandoned(child, anyhow!("not ready after {PATIENCE:?}"), id).await),
         };
         let id = NodeId::new(id)?;
-        let client = Client::connect(&listens_at, Some(&id), &common.cookie, ANSWER_WITHIN).await;
+        let client = Client::connect(&listens_at, Some(&id), &common.cookie, PATIENCE).await;
         match client {
             Ok(client) => Ok(Self { id, address, listens_at, child, life, client }),
             Err(error) => {
@@ -78,11 +78,11 @@ impl Process {
     /// Asks the node to stop, and waits until it has exited.
     pub(super) async fn stop(mut self) -> Result<()> {
         drop(self.life.take());
-        match tokio::time::timeout(STOP_WITHIN, self.child.wait()).await {
+        match tokio::time::timeout(PATIENCE, self.child.wait()).await {
             Ok(Ok(status)) if status.success() => Ok(()),
             Ok(Ok(status)) => bail!("`{}` did not stop gracefully: {status}", self.id),
             Ok(Err(error)) => Err(error).with_context(|| format!("cannot wait for `{}`", self.id)),
-            Err(_) => bail!("`{}` was still stopping after {STOP_WITHIN:?}", self.id),
+            Err(_) => bail!("`{}` was still stopping after {PATIENCE:?}", self.id),
         }
     }
 
@@ -127,6 +127,7 @@ fn spawn(common: &Common, id: &str, front: Option<&Address>, meet: Option<&Addre
                 .iter()
                 .flat_map(|founder| ["--durable", founder, "--demo-accounts", "--demo-orders"]),
         )
+        .arg(format!("--grace={}s", PATIENCE.as_secs() / 2))
         .arg("--stop-on-eof")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -180,7 +181,4 @@ fn log_file(folder: &Path, id: &str) -> PathBuf {
     folder.join(format!("{id}.log"))
 }
 
-const READY_WITHIN: Duration = Duration::from_secs(60);
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-const STOP_WITHIN: Duration = Duration::from_secs(15);
 const LOG_LINES: usize = 15;

@@ -252,9 +252,12 @@ async fn diagnose(nodes: &Nodes, stage: &mut Stage) -> Result<()> {
     stage.begin("running `clusterluck doctor`");
     let began = Instant::now();
     let options = Options::local(&nodes.node(IDS[0])?.listens_at, nodes.common.cookie_file.clone());
-    let rounds = Rounds::begin(Survey::take(&options, Format::Text).await?);
-    let parted = rounds.suspected().into_iter().find(|finding| finding.code == "no-way");
-    let parted = parted.context("`doctor` did not detect the partition")?;
+    // A survey leaves out the members that are too busy to answer it.
+    let parted = until("`doctor` detects the partition", async || {
+        let rounds = Rounds::begin(Survey::take(&options, Format::Text).await?);
+        Ok(rounds.suspected().into_iter().find(|finding| finding.code == "no-way"))
+    });
+    let parted = parted.await?;
     stage.done("`clusterluck doctor` diagnoses the partition, and suggests a fix", began.elapsed());
     stage.text(&format!("\n{}\n", lines(&parted)));
     Ok(())

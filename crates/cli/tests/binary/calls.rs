@@ -2,10 +2,12 @@
 
 use clusterluck::Cluster;
 use clusterluck::Wire;
+use clusterluck::control::{self, JsonMessage};
 use clusterluck::genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes};
 use clusterluck::netkernel::Cookie;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use testkit::PATIENCE;
 
 use crate::schemas::assert_valid;
 use crate::support::{Place, Run, finished, piped};
@@ -30,6 +32,10 @@ struct Deposit(u128);
 #[wire(reply = ())]
 struct Wait;
 
+#[derive(Serialize, Deserialize, Wire)]
+#[wire(tag = "seconds_left", reply = u64)]
+struct SecondsLeft;
+
 #[derive(Default)]
 struct Account {
     balance: u128,
@@ -38,7 +44,7 @@ struct Account {
 
 impl GenServer for Account {
     fn routes(routes: &mut Routes<Self>) {
-        routes.call::<Repeat>().call::<Withdraw>().cast::<Deposit>().call::<Wait>();
+        routes.call::<Repeat>().call::<Withdraw>().cast::<Deposit>().call::<Wait>().call::<SecondsLeft>();
     }
 }
 
@@ -49,7 +55,11 @@ impl HandleCall<Repeat> for Account {
         reply: ReplyTo<String>,
         _: &mut Cx<Self>,
     ) -> Outcome {
-        reply.send(text.repeat(times))
+        // Encoding megabytes would stall the node's heartbeats.
+        match times {
+            ..1_000 => reply.send(text.repeat(times)),
+            _ => tokio::task::block_in_place(|| reply.send(text.repeat(times))),
+        }
     }
 }
 
@@ -81,6 +91,13 @@ impl HandleCall<Wait> for Account {
     async fn call(&mut self, _: Wait, reply: ReplyTo<()>, _: &mut Cx<Self>) -> Outcome {
         self.waiting.push(reply);
         Outcome::Continue
+    }
+}
+
+impl HandleCall<SecondsLeft> for Account {
+    async fn call(&mut self, _: SecondsLeft, reply: ReplyTo<u64>, _: &mut Cx<Self>) -> Outcome {
+        let seconds = reply.remaining().unwrap().as_secs();
+        reply.send(seconds)
     }
 }
 
@@ -174,7 +191,6 @@ call  withdraw@2  u128
     assert_eq!(listed["data"][0], deposit);
 }
 
-/// On one thread, encoding the large reply would stop the node's heartbeats.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_wrong_with_a_message_is_one_line_that_says_what_to_do() {
     let bank = Bank::open().await;
@@ -199,7 +215,7 @@ async fn what_is_wrong_with_a_message_is_one_line_that_says_what_to_do() {
         (&["cast", "account", "withdraw", "1"], "`withdraw` is a call and has a reply: use `call`"),
         (
             &["call", "account", "withdraw@1", "1"],
-            "`account` rejects `withdraw@1`; it accepts deposit@1, repeat@1, wait@1, withdraw@2",
+            "`account` rejects `withdraw@1`; it accepts deposit@1, repeat@1, seconds_left@1, wait@1, withdraw@2",
         ),
         (
             &["call", "acount", "withdraw", "1"],
@@ -211,10 +227,6 @@ async fn what_is_wrong_with_a_message_is_one_line_that_says_what_to_do() {
              less data",
         ),
         (
-            &["--timeout", "100ms", "call", "account", "wait"],
-            "no reply before the deadline: it was sent, and may have been executed; check before you retry",
-        ),
-        (
             &["call", "account", "wait", "--on", "safe"],
             "'safe' is not defined in this ring: `clusterluck nodes` lists the nodes it knows",
         ),
@@ -224,6 +236,23 @@ async fn what_is_wrong_with_a_message_is_one_line_that_says_what_to_do() {
         let line = run.error_line();
         assert!(line.contains(said), "{arguments:?}: {line}");
     }
+}
+
+/// `--timeout` also limits the handshake, so a short one would race with that.
+#[tokio::test]
+async fn a_call_has_the_timeout_of_its_command_and_says_that_it_may_have_been_executed() {
+    let bank = Bank::open().await;
+    let left = bank.run(&["--timeout", "1h", "call", "account", "seconds_left"]).await;
+    assert!((3_000..=3_600).contains(&left.document()["data"].as_u64().unwrap()), "{left:?}");
+
+    let cookie = Cookie::read_file(bank.place.cookie()).unwrap();
+    let client = control::Client::connect(&bank.node.address(), None, &cookie, PATIENCE).await.unwrap();
+    let message =
+        JsonMessage { server: "account".into(), tag: "wait".into(), version: None, text: "null".into() };
+    let error = client.run(&control::Call { message, wait_ms: 100 }).await.unwrap_err().to_string();
+    let said =
+        "no reply before the deadline: it was sent, and may have been executed; check before you retry";
+    assert!(error.contains(said), "{error}");
 }
 
 #[tokio::test]

@@ -98,7 +98,7 @@ async fn a_node_may_open_more_files_than_its_shell() {
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process.id())).unwrap();
     let files = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap();
     let [soft, hard] = [0, 1].map(|at| files.split_whitespace().nth(at).unwrap().parse().unwrap_or(u64::MAX));
-    assert_eq!(soft, hard.min(10_240), "{files}");
+    assert_eq!(soft, hard.min(32_768), "{files}");
 }
 
 /// Takes no message.
@@ -179,6 +179,7 @@ async fn a_node_that_leaves_on_exit_is_no_member_any_more() {
 }
 
 /// Not before all who went away at the same time would be known to have: some 14 s of three nodes.
+#[tier::slow]
 #[tokio::test]
 async fn a_member_that_died_is_removed_in_time_where_that_was_asked_for() {
     let place = Place::new();

@@ -24,12 +24,10 @@ pub(crate) enum Step<'a> {
     Node(&'static str, &'static str),
     /// What the text tells of around its blocks.
     Shell(&'a str),
-    /// Stops the process of this node. The next step follows at once, before the others have noticed.
-    Hang(&'static str),
     /// A block without prompts or output, except for its calls of cargo.
     Script(&'static str, &'static str),
 }
-use Step::{Block, Hang, Node, Script, Shell, Typed};
+use Step::{Block, Node, Script, Shell, Typed};
 
 #[tokio::test]
 async fn two_nodes_by_hand() {
@@ -41,11 +39,10 @@ async fn two_nodes_by_hand() {
     assert_transcripts("two nodes", &steps).await;
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn three_machines_and_their_operation() {
     let steps = [
-        // A command must find the hung node before the failure detector does.
-        Shell("export CLUSTERLUCK_PACE=busy"),
         Block("three-machines", "$ clusterluck cookie new cookie"),
         Node("ash", "11"),
         Node("birch", "12"),
@@ -60,9 +57,12 @@ async fn three_machines_and_their_operation() {
         Shell("kill -TERM $cedar; wait $cedar"),
         Block("maintenance", "$ clusterluck start ash --listen 10.0.0.11:7055"),
         Node("cedar", "13"),
-        Hang("cedar"),
-        Block("maintenance", "$ clusterluck -H 10.0.0.11 --timeout 1s update birch"),
-        Shell("kill -CONT $cedar; clusterluck -H 10.0.0.11 update birch"),
+        // It stays up, and cannot store the change. So the shell must not wait for it to agree.
+        Shell("mkdir data/cedar/gossip.state.new; all=(\"${nodes[@]}\"); nodes=()"),
+        Block("maintenance", "$ clusterluck -H 10.0.0.11 update birch -w 80 --wait"),
+        Shell(
+            "rmdir data/cedar/gossip.state.new; nodes=(\"${all[@]}\"); clusterluck -H 10.0.0.11 update birch",
+        ),
         Shell(NAMESAKE),
         Shell("kill -TERM $namesake; wait $namesake"),
         Block("security", "$ clusterluck cookie new new"),
@@ -117,7 +117,6 @@ pub(crate) async fn assert_transcripts(name: &str, steps: &[Step<'_>]) -> String
                 let block = block(page, begins);
                 script.extend(block.split_inclusive('\n').filter(|line| !line.starts_with("cargo ")));
             }
-            Hang(id) => script += &format!("kill -STOP ${id}\n"),
             Shell(line) => script += &format!("{line}\nsettled\n"),
         }
     }

@@ -13,7 +13,7 @@ use crate::metrics::Metric;
 use crate::node::Operated;
 use crate::protocol::failure::Failure;
 use crate::protocol::node::Metrics;
-use crate::protocol::status::{Dataset, NodeStatus, Status};
+use crate::protocol::status::{Dataset, NodeStatus, ReplicaState, Status};
 
 /// All members by id, the collecting node included.
 #[derive(Debug, Clone, Default)]
@@ -67,6 +67,17 @@ impl Census {
             (member.id.to_string(), Entry { reply, owns_keys: member.weight > 0, is_draining })
         });
         Self(entries.collect())
+    }
+
+    /// Whether each member has reported the state of all its data, or is known to be down.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.0.values().all(|entry| match &entry.reply {
+            Reply::Status(status) => {
+                status.datasets.iter().all(|dataset| dataset.state != ReplicaState::Unknown)
+            }
+            Reply::OldRelease(_) | Reply::Down => true,
+            Reply::Silent => false,
+        })
     }
 
     /// The status of a member, if it has reported one.

@@ -47,7 +47,7 @@ impl Leave {
 
 /// Leaves at once, and logs what that puts at risk.
 pub(crate) async fn force(node: &Operated) -> Result<(Operation, Vec<Risk>), LeaveError> {
-    let risks = own_risks(node, Departure::Remove).await;
+    let (risks, _) = own_risks(node, Departure::Remove).await;
     let operation = node.gossip.leave(true).await?;
     for risk in &risks {
         tracing::warn!(target: LOG, risk = risk.message, "left the ring by force");
@@ -162,8 +162,16 @@ impl Drain {
         self.check_risks().await
     }
 
+    /// A busy member is no risk. So a drain without a deadline asks it again, until it answers or is down.
     async fn check_risks(&self) -> Result<(), LeaveError> {
-        let risks = own_risks(&self.node, Departure::Leave).await;
+        let began = Instant::now();
+        let risks = loop {
+            let (risks, is_certain) = own_risks(&self.node, Departure::Leave).await;
+            if risks.is_empty() || is_certain || self.deadline.is_some() || began.elapsed() >= STALLED_AFTER {
+                break risks;
+            }
+            tokio::time::sleep(CENSUS_PAUSE).await;
+        };
         let reasons: Vec<String> = risks.iter().map(ToString::to_string).collect();
         if reasons.is_empty() { Ok(()) } else { Err(LeaveError::Blocked { reasons }) }
     }
@@ -239,11 +247,13 @@ async fn until(deadline: Option<Instant>) {
     }
 }
 
-async fn own_risks(node: &Operated, departure: Departure) -> Vec<Risk> {
+/// With whether all members have reported in time.
+async fn own_risks(node: &Operated, departure: Departure) -> (Vec<Risk>, bool) {
     if node.status().await.datasets.is_empty() {
-        return Vec::new();
+        return (Vec::new(), true);
     }
-    risks(&Census::take(node).await, &[node.kernel.local().id.into()], departure)
+    let census = Census::take(node).await;
+    (risks(&census, &[node.kernel.local().id.into()], departure), census.is_complete())
 }
 
 fn not_handed_over(remaining: &[Remaining]) -> LeaveError {
@@ -259,6 +269,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(30);
 /// Enough for a node that has only just started.
 const SEEDS_MET_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_EVERY: Duration = Duration::from_secs(5);
+const CENSUS_PAUSE: Duration = Duration::from_millis(250);
 const POLL_EVERY: Duration = Duration::from_millis(20);
 /// The drain continues without the members that have not acknowledged by then.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(2);

@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use control::{DumpTable, Failure, LoadTable, TableLoaded, TablePage, TableRecord, TableValue, UploadValue};
+use netkernel::host;
 use table::proto::{self, Entry, Timed, VALUE_BYTES_MAX, signed};
 use table::{Json, Key, PARTITIONS, Table, TableError};
 use tokio::task::JoinSet;
@@ -16,8 +17,9 @@ pub(super) async fn dump(table: &Table<Json>, asked: &DumpTable) -> Result<Table
     let found = table.dump_signed(asked.after.as_ref().map(key_of).transpose()?).await.map_err(unread)?;
     let mut page = TablePage::default();
     page.tag = table.settings().tag.clone();
-    page.records =
-        found.entries.iter().map(|entry| record(table, entry, asked.as_json)).collect::<Result<_, _>>()?;
+    let (reader, as_json) = (table.clone(), asked.as_json);
+    let records = move || found.entries.iter().map(|entry| record(&reader, entry, as_json)).collect();
+    page.records = convert(records).await?;
     let partitions = found.next.as_ref().map_or(PARTITIONS, Key::partition);
     page.percent = u8::try_from(u32::from(partitions) * 100 / u32::from(PARTITIONS)).expect("at most 100");
     page.next = found.next.as_ref().map(table_key);
@@ -48,17 +50,24 @@ pub(super) async fn load(
     asked: LoadTable,
     uploads: &Uploads,
 ) -> Result<TableLoaded, Failure> {
-    let (mut loaded, mut valid) = (TableLoaded::default(), Vec::new());
-    for (index, mut record) in (0..).zip(asked.records) {
-        record.values.iter_mut().try_for_each(|value| uploads.resolve(value))?;
-        match validate(table, record, asked.as_json) {
-            Ok(entry) => valid.push(entry),
-            Err(reason) => {
-                loaded.invalid = Some((index, reason));
-                return Ok(loaded);
-            }
-        }
+    let mut records = asked.records;
+    for value in records.iter_mut().flat_map(|record| &mut record.values) {
+        uploads.resolve(value)?;
     }
+    let writer = table.clone();
+    let validated = convert(move || {
+        let validate =
+            |(index, record)| validate(&writer, record, asked.as_json).map_err(|reason| (index, reason));
+        Ok((0..).zip(records).map(validate).collect::<Result<Vec<_>, _>>())
+    });
+    let mut loaded = TableLoaded::default();
+    let valid = match validated.await? {
+        Ok(valid) => valid,
+        Err(invalid) => {
+            loaded.invalid = Some(invalid);
+            return Ok(loaded);
+        }
+    };
     let mut pending = valid.into_iter().filter(|_| !asked.is_dry_run);
     let mut writes = JoinSet::new();
     loop {
@@ -73,6 +82,13 @@ pub(super) async fn load(
             written => written.map_err(unread)?,
         }
     }
+}
+
+/// Megabytes of JSON would stall the runtime for long enough to time out heartbeats and other requests.
+async fn convert<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    host::blocking(work).await.map_err(|error| Failure::Failed { reason: error.to_string() })?
 }
 
 fn validate(table: &Table<Json>, record: TableRecord, as_json: bool) -> Result<(Key, Vec<Timed>), String> {

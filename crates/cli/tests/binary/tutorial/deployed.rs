@@ -29,6 +29,7 @@ async fn the_image_alone_keeps_a_store_on_its_volume() {
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn compose_runs_a_store_through_a_rolling_deploy() {
     let image = read("docs/deploy/app/Dockerfile");
@@ -73,6 +74,7 @@ async fn compose_runs_a_store_through_a_rolling_deploy() {
     until_doctor_passes(&nodes[0]).await;
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn the_manifest_runs_a_store_that_passes_its_probes() {
     let image = read("docs/deploy/app/Dockerfile");
@@ -115,7 +117,13 @@ async fn the_unit_runs_a_store_on_the_mounts_that_it_waits_for() {
     let unit = read("docs/deploy/clusterluck.service") + &read("docs/deploy/app.conf");
     let state = format!("/var/lib/{}", values(&unit, "StateDirectory=")[0]);
     let backup = values(&unit, "ReadWritePaths=-")[0];
-    assert_eq!(values(&unit, "RequiresMountsFor="), [format!("{state} {backup}")]);
+    assert_eq!(values(&unit, "RequiresMountsFor="), [&state]);
+    let backup_mount = format!("{}.mount", backup[1..].replace('/', "-"));
+    for (dependency, is_wanted) in
+        [("Wants=", true), ("After=", true), ("Requires=", false), ("BindsTo=", false)]
+    {
+        assert_eq!(values(&unit, dependency).contains(&backup_mount.as_str()), is_wanted, "{dependency}");
+    }
     assert!(read("docs/deploy/sysusers.conf").contains(&format!("u {} 7022 ", values(&unit, "User=")[0])));
 
     let mut platform = Platform::new();
