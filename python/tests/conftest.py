@@ -16,6 +16,14 @@ NodeOf = Callable[..., Node]
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
 
 
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Leaves out the slow tests, unless `SLOW_TESTS=1` is set."""
+    if os.environ.get("SLOW_TESTS") != "1":
+        slow = [item for item in items if item.get_closest_marker("slow")]
+        config.hook.pytest_deselected(items=slow)
+        items[:] = [item for item in items if item not in slow]
+
+
 class Greeter:
     """The server of most tests."""
 

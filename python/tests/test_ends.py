@@ -6,6 +6,8 @@ import sys
 import threading
 from pathlib import Path
 
+import pytest
+
 from clusterluck import CallFailed, Client
 from conftest import Run
 
@@ -16,7 +18,8 @@ luck = Client(os.environ["NODE"], cookie_file=os.environ["COOKIE"])
 """
 
 
-def test_a_program_may_end_without_closing_100_times(run: Run) -> None:
+@pytest.mark.parametrize("times", [4, pytest.param(100, marks=pytest.mark.slow)])
+def test_a_program_may_end_without_closing(run: Run, times: int) -> None:
     # Each child ends as an interpreter does, with calls under way in threads that nobody waits for.
     ended = run(
         """
@@ -29,20 +32,24 @@ class Idle:
 luck = Client(os.environ["NODE"], cookie_file=os.environ["COOKIE"])
 node = Node("gone", cookie_file=os.environ["COOKIE"])
 node.serve("idle", Idle())
+has_called = threading.Semaphore(0)
 def forever():
+    try: luck.call("greeter", "count", node="snake")
+    finally: has_called.release()
     while True: luck.call("greeter", "count", node="snake")
-for target in [forever, forever, lambda: node.call("idle", "wait", node="gone", timeout=60)]:
+for target in [lambda: node.call("idle", "wait", node="gone", timeout=60), forever, forever]:
     threading.Thread(target=target, daemon=True).start()
-luck.call("greeter", "count", node="snake")
+for _ in range(2): has_called.acquire()
 '''
-for batch in range(25):
-    children = [subprocess.Popen([sys.executable, "-c", program], stderr=subprocess.PIPE) for _ in range(4)]
+at_once = min(4, os.cpu_count() or 1)
+for batch in range(0, TIMES, at_once):
+    children = [subprocess.Popen([sys.executable, "-c", program], stderr=subprocess.PIPE) for _ in range(at_once)]
     for child in children:
         said = child.communicate(timeout=60)[1].decode()
         assert child.returncode == 0, (child.returncode, said)
         assert "panicked" not in said and "Fatal" not in said, said
 print("all have ended")
-""",
+""".replace("TIMES", str(times)),
         within=300,
     )
     assert ended.stdout == "all have ended\n", ended.stderr

@@ -106,7 +106,9 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Wire { update } => tidy::wire(&root, update),
         Command::NoStd => no_std::run(&root),
         Command::Examples => steps::run(vec![steps::Step::new("examples", || examples::run(&root))]),
-        Command::Python => steps::run(vec![steps::Step::new("python", || python::run(&root))]),
+        Command::Python => {
+            steps::run(vec![steps::Step::new("python", || python::run(&root, steps::Tier::Slow))])
+        }
         Command::Released => released::run(&root),
         Command::Bench(arguments) => bench::run(&root, &arguments),
         Command::Sim(arguments) => sim::run(&root, &arguments),

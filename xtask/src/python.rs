@@ -8,10 +8,10 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use crate::cargo::{self, cargo};
-use crate::steps::Outcome;
+use crate::steps::{Outcome, Tier};
 
 /// Tests the package with an extension from the build of the workspace's tests. maturin would build all our crates again.
-pub(crate) fn run(root: &Path) -> Result<Outcome> {
+pub(crate) fn run(root: &Path, tier: Tier) -> Result<Outcome> {
     if let Some(why) = missing_tool(root) {
         return Ok(Outcome::Skipped(why));
     }
@@ -24,7 +24,7 @@ pub(crate) fn run(root: &Path) -> Result<Outcome> {
     let extension = root.join(format!("target/debug/{DLL_PREFIX}_native{DLL_SUFFIX}"));
     fs::copy(extension, package.join("_native.abi3.so")).context("installing the extension")?;
     cargo::run(&mut module(root, "mypy python tests ../examples/video/transcriber.py"))?;
-    cargo::run(&mut module(root, "pytest"))?;
+    cargo::run(tier.select(&mut module(root, "pytest")))?;
     Ok(Outcome::Passed)
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn wheel(root: &Path) -> Result<Outcome> {
     uninstall(root)?;
     let install = "pip install --quiet --no-index --no-deps --force-reinstall --find-links ../target/wheels clusterluck";
     cargo::run(&mut module(root, install))?;
-    cargo::run(&mut module(root, "pytest"))?;
+    cargo::run(Tier::Slow.select(&mut module(root, "pytest")))?;
     Ok(Outcome::Passed)
 }
 

@@ -1,5 +1,6 @@
 //! Named steps, timed. All of them run, so that one failure hides no other, and a table stands at the end.
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -26,6 +27,24 @@ pub(crate) enum Scope {
     Gate,
     /// Everything.
     Release,
+}
+
+/// Which tests run.
+#[derive(Clone, Copy)]
+pub(crate) enum Tier {
+    Fast,
+    /// It includes the fast one.
+    Slow,
+}
+
+impl Tier {
+    /// Sets the switch for `cargo test` or pytest.
+    pub(crate) fn select(self, command: &mut Command) -> &mut Command {
+        match self {
+            Self::Fast => command.env_remove("SLOW_TESTS"),
+            Self::Slow => command.env("SLOW_TESTS", "1"),
+        }
+    }
 }
 
 impl<'a> Step<'a> {

@@ -20,7 +20,7 @@ use crate::stopwatch::Stopwatch;
 #[command(no_binary_name = true, name = "cargo xtask bench build")]
 struct Arguments {
     /// What to measure
-    #[arg(value_enum, default_values = ["tests", "edit", "readme", "tutorial", "lines"])]
+    #[arg(value_enum, default_values = ["tests", "edit", "tutorial", "lines"])]
     parts: Vec<Part>,
     /// Measure the last commit of another checkout, such as that of a release
     #[arg(long, value_name = "FOLDER")]
@@ -32,13 +32,11 @@ struct Arguments {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
-    /// The README's first command
-    Readme,
     /// The binary of the profile `release`, which `cargo install` builds
     Release,
     /// The binary of the profile `dist`, for deployment
     Dist,
-    /// `cargo test --workspace`
+    /// The README's demo, and then `cargo test --workspace`
     Tests,
     /// `cargo test -p clusterluck-workflow`, after an edit in that crate
     Edit,
@@ -85,7 +83,6 @@ impl Bench {
     fn measure(&mut self, part: Part) -> Result<()> {
         fs::create_dir(&self.scratch).with_context(|| format!("creating {}", self.scratch.display()))?;
         let measured = match part {
-            Part::Readme => self.readme(),
             Part::Release => self.stock_binary("release"),
             Part::Dist => self.stock_binary("dist"),
             Part::Tests => self.tests(),
@@ -96,13 +93,6 @@ impl Bench {
         };
         let removed = fs::remove_dir_all(&self.scratch).context("removing the target folder");
         measured.and(removed)
-    }
-
-    fn readme(&mut self) -> Result<()> {
-        let readme = fs::read_to_string(self.tree.join("README.md")).context("reading README.md")?;
-        let words = first_command(&readme).context("README.md has no `cargo run`")?;
-        self.row(&format!("`cargo {words}`"), &self.time(&self.tree, words)?);
-        Ok(())
     }
 
     fn stock_binary(&mut self, profile: &str) -> Result<()> {
@@ -119,10 +109,15 @@ impl Bench {
 
     fn tests(&mut self) -> Result<()> {
         let target = self.tree.join("target");
+        let readme = fs::read_to_string(self.tree.join("README.md")).context("reading README.md")?;
+        let words = demo_command(&readme).context("README.md has no demo")?;
+        let demo = time(&self.tree, &target, words)?;
+        ensure!(!demo.has_failed, "`cargo {words}` failed");
+        self.row(&format!("`cargo {words}`"), &demo.to_string());
         let building = time(&self.tree, &target, "test --workspace --no-run")?;
         let running = time(&self.tree, &target, "test --workspace --no-fail-fast")?;
         let total = Cost { wall: building.wall + running.wall, cpu: building.cpu + running.cpu, ..running };
-        self.row("`cargo test --workspace`", &total.to_string());
+        self.row("then `cargo test --workspace`", &total.to_string());
         self.row("building the tests", &building.to_string());
         self.row("running the tests, with the documentation's", &running.to_string());
         self.row("its target folder", &megabytes(folder_bytes(&target)?));
@@ -234,10 +229,10 @@ fn tutorial_project(page: &str) -> Option<(&str, &str)> {
     dependencies.contains(TUTORIAL_PATH).then_some((dependencies, program))
 }
 
-/// The arguments of the first line that runs `cargo run`, without its prompt and its comment.
-fn first_command(readme: &str) -> Option<&str> {
+/// The arguments of the first line that runs the demo, without its prompt and its comment.
+fn demo_command(readme: &str) -> Option<&str> {
     let mut commands = readme.lines().filter_map(|line| line.trim_start_matches("$ ").strip_prefix("cargo "));
-    commands.find(|words| words.starts_with("run "))?.split('#').next().map(str::trim)
+    commands.find(|words| words.contains("demo"))?.split('#').next().map(str::trim)
 }
 
 /// Starts a node that prints a line when it is ready and ends with its input, and measures it while it is idle.
@@ -321,7 +316,7 @@ mod tests {
         assert_eq!(parse_children_cpu_time("7 (a) S 1"), None);
         assert_eq!(resident_bytes("VmHWM:\t 9 kB\nVmRSS:\t    8 kB\n"), Some(8_192));
         assert_eq!(
-            first_command("`cargo run`\ncargo test\n$ cargo run -- demo  # five\n"),
+            demo_command("`cargo run`\ncargo test\n$ cargo run -- demo  # five\n"),
             Some("run -- demo")
         );
         assert_eq!(resident_bytes("State:\tZ (zombie)\n"), None);

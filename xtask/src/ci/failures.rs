@@ -16,8 +16,8 @@ struct Failures {
     lines_left: usize,
 }
 
-/// Like [`cargo::run`], for `cargo test`.
-pub(super) fn run(command: &mut Command) -> Result<()> {
+/// Like [`cargo::run`], for `cargo test`. `observe` gets each line of its output.
+pub(super) fn run(command: &mut Command, mut observe: impl FnMut(&str)) -> Result<()> {
     let shown = cargo::show(command);
     println!("$ {shown}");
     let mut child = command.stdout(Stdio::piped()).spawn().with_context(|| format!("starting `{shown}`"))?;
@@ -32,6 +32,7 @@ pub(super) fn run(command: &mut Command) -> Result<()> {
                 let line = String::from_utf8_lossy(&line?).into_owned();
                 println!("{line}");
                 failures.read(&line);
+                observe(&line);
             }
             Err(RecvTimeoutError::Timeout) if child.try_wait()?.is_none() => {}
             Err(_) => break,

@@ -12,7 +12,7 @@ use crate::{matrix, no_std, projects, python, released, wasm};
 
 pub(super) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
     let mut steps = vec![
-        Step::new("older", || released::programs::run(root, released::OLDER)),
+        Step::new("programs", || released::programs::run(root, released::RELEASES)),
         Step::new("docs", || docs(root)),
         Step::new("guide", || guide(root)),
         Step::new("s3", || s3(root)),

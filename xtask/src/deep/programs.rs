@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 
 use super::Verdict;
 use crate::cargo::{self, cargo};
+use crate::steps::Tier;
 use crate::stopwatch::Stopwatch;
 
 pub(super) fn run(root: &Path, limit: Duration, seed: u32, seeds: Option<u64>) -> Result<Verdict> {
@@ -52,6 +53,7 @@ pub(super) fn run(root: &Path, limit: Duration, seed: u32, seeds: Option<u64>) -
 
 fn tests(root: &Path) -> Command {
     let mut command = cargo(root);
+    Tier::Slow.select(&mut command);
     command.args(["test", "--profile", "deep", "--package", "clusterluck-workflow", "--test", "suite"]);
     command
 }

@@ -7,6 +7,7 @@ use anyhow::Result;
 
 use super::Verdict;
 use crate::cargo::{self, cargo};
+use crate::steps::Tier;
 use crate::stopwatch::Stopwatch;
 
 /// Repeats it until the time is up: at least once.
@@ -14,7 +15,7 @@ pub(super) fn run(root: &Path, limit: Duration) -> Result<Verdict> {
     let mut test = cargo(root);
     // The whole workspace, so that the build of `cargo test --workspace` serves.
     test.args(["test", "--workspace", "--test", "binary"]).env("TEST_UNREADABLE_MS", "5000");
-    test.env("TEST_FULL_SIZE", "1");
+    Tier::Slow.select(&mut test).env("TEST_FULL_SIZE", "1");
     test.args(["--", "runbooks::", "rolling::", "durable_faults::", "--test-threads=1", "--nocapture"]);
     let (stopwatch, mut rounds) = (Stopwatch::start(), 0);
     while rounds == 0 || stopwatch.passed() < limit {

@@ -13,6 +13,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("clusterluck-storage", &[]),
     ("clusterluck-macros", &[]),
     ("clusterluck-testkit", &[]),
+    ("clusterluck-tier", &[]),
     ("clusterluck-netcore", &[]),
     ("clusterluck-netkernel", &["clusterluck-storage", "clusterluck-netcore"]),
     (
@@ -147,6 +148,7 @@ mod tests {
     use super::*;
     use crate::cargo;
 
+    #[tier::slow]
     #[test]
     fn a_layer_that_depends_on_its_neighbour_is_caught() {
         let repo = Repo::load(&cargo::root().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! Links in Markdown resolve, the guide is complete, and the tests that its guarantees name exist.
+//! Links in Markdown resolve, the guide is complete, and each of its guarantees names a test of the fast tier.
 
 use std::collections::BTreeSet;
 
@@ -26,13 +26,20 @@ pub(super) fn check(repo: &Repo) -> Vec<Breach> {
 /// Each code span in the last column of a table is the name of a test, and so is each long name in a paragraph.
 fn check_guarantees(repo: &Repo, page: &File) -> Vec<Breach> {
     let sources = repo.files.iter().filter(|file| file.path.ends_with(".rs"));
-    let tests: BTreeSet<&str> = sources.flat_map(|file| test_names(&file.text)).collect();
+    let named = |attributes: &[&str]| -> BTreeSet<&str> {
+        sources.clone().flat_map(|file| functions_with(&file.text, attributes)).collect()
+    };
+    let (tests, slow_tests) = (named(&["#[test]", "#[tokio::test"]), named(&["#[tier::slow]"]));
     let mut breaches = Vec::new();
     for (at, row) in page.text.lines().enumerate() {
         let last_cell = row.strip_suffix('|').and_then(|row| row.rsplit_once('|')).map(|(_, cell)| cell);
         let spans = last_cell.unwrap_or(row).split('`').skip(1).step_by(2);
-        let names = spans.filter(|span| last_cell.is_some() || span.matches('_').count() >= 3);
-        for name in names.filter(|name| !tests.contains(name)) {
+        let names =
+            Vec::from_iter(spans.filter(|span| last_cell.is_some() || span.matches('_').count() >= 3));
+        if !names.is_empty() && names.iter().all(|name| slow_tests.contains(name)) {
+            breaches.push(page.breach(at + 1, "only slow tests check this guarantee: name a fast one too"));
+        }
+        for name in names.iter().filter(|name| !tests.contains(*name)) {
             breaches.push(
                 page.breach(at + 1, format!("there is no test `{name}`: name the test of this guarantee")),
             );
@@ -41,10 +48,10 @@ fn check_guarantees(repo: &Repo, page: &File) -> Vec<Breach> {
     breaches
 }
 
-/// The name of the first function after each test attribute.
-fn test_names(source: &str) -> impl Iterator<Item = &str> {
-    let attributes = source.match_indices("#[test]").chain(source.match_indices("#[tokio::test"));
-    attributes.filter_map(|(at, _)| Some(source[at..].split_once("fn ")?.1.split_once('(')?.0))
+/// The name of the first function after each of these attributes.
+fn functions_with<'a>(source: &'a str, attributes: &[&str]) -> Vec<&'a str> {
+    let found = attributes.iter().flat_map(|attribute| source.match_indices(*attribute));
+    found.filter_map(|(at, _)| Some(source[at..].split_once("fn ")?.1.split_once('(')?.0)).collect()
 }
 
 /// What is wrong with a link. Other sites, and names that rustdoc resolves, have a colon.
@@ -170,6 +177,17 @@ mod tests {
             (GUARANTEES, page),
         ]);
         assert_eq!(places(&check(&repo)), [2, 3, 5].map(|line| format!("{GUARANTEES}:{line}")));
+    }
+
+    #[test]
+    fn a_guarantee_with_only_slow_tests_is_caught() {
+        let repo = Repo::made_of(&[
+            (SUMMARY, "(guarantees.md)"),
+            (TESTS[0], "include_str!(\"../pages/guarantees.md\")"),
+            ("suite.rs", "#[test]\nfn one() {}\n#[tier::slow]\n#[test]\nfn two() {}\n"),
+            (GUARANTEES, "| crash | `one`, `two` |\n| pause | `two` |\n"),
+        ]);
+        assert_eq!(places(&check(&repo)), [format!("{GUARANTEES}:2")]);
     }
 
     #[test]

@@ -12,7 +12,8 @@ fn one_seed(story: Story, faults: Faults, seed: u64) -> Summary {
     summary
 }
 
-/// Runs seeds of a story until every kind of fault has had an effect, and every branch was reached.
+/// Runs seeds of a story until every kind of fault has had an effect, and every branch was reached. The fast tier runs only the first,
+/// which plans every kind.
 ///
 /// A seed destroys one disk at most, and a fault may find its machine down. So later seeds plan the kinds that are still missing. Those
 /// are few, and therefore last longer: their pause and partition outlast the silence after which a leader is replaced.
@@ -33,6 +34,10 @@ fn under_every_fault(story: Story, first_seed: u64) -> Summary {
             return summary;
         };
         summary += one_seed(story.short(), faults, seed);
+        if tier::pick!(true, false) {
+            assert!(summary.faults.len() > Fault::KINDS.len() / 2, "{summary}");
+            return summary;
+        }
     }
     panic!(
         "no seed has reached {:?}, or a kind of fault is not among {:?}",
@@ -45,9 +50,10 @@ fn under_every_fault(story: Story, first_seed: u64) -> Summary {
 fn the_bank_keeps_every_promise() {
     // It shrinks the gate, the outbox, the pages of snapshots and the life of receipts. The draw depends only on their names.
     let summary = under_every_fault(bank::STORY, 17_889);
-    assert!(summary.operations > 500 + summary.failed_operations, "{summary}");
+    assert!(summary.operations > tier::pick!(50, 500) + summary.failed_operations, "{summary}");
 }
 
+#[tier::slow]
 #[test]
 fn the_bank_keeps_every_promise_while_its_replication_factor_or_its_version_changes() {
     let kinds = [Fault::Crash, Fault::Partition];
@@ -62,21 +68,22 @@ fn the_bank_keeps_every_promise_while_its_replication_factor_or_its_version_chan
 #[test]
 fn collections_indexes_and_streams_keep_every_promise() {
     let summary = under_every_fault(collections::STORY, SEED);
-    assert!(summary.operations > 100 + summary.failed_operations, "{summary}");
+    assert!(summary.operations > tier::pick!(10, 100) + summary.failed_operations, "{summary}");
 }
 
 #[test]
 fn transactions_keep_every_promise() {
     let summary = under_every_fault(transactions::STORY, SEED);
-    assert!(summary.operations > 40 + summary.failed_operations, "{summary}");
+    assert!(summary.operations > tier::pick!(4, 40) + summary.failed_operations, "{summary}");
 }
 
 #[test]
 fn workflows_keep_every_promise_through_deploys() {
     let summary = under_every_fault(workflows::STORY, SEED);
-    assert!(summary.operations > 200 + summary.failed_operations, "{summary}");
+    assert!(summary.operations > tier::pick!(20, 200) + summary.failed_operations, "{summary}");
 }
 
+#[tier::slow]
 #[test]
 fn backups_schedules_retention_and_termination_keep_every_promise() {
     assert_eq!(under_every_fault(upkeep::STORY, SEED).unreached(), [""; 0]);
@@ -88,6 +95,7 @@ fn queues_resumes_and_deletions_keep_every_promise() {
     assert!(summary.faults.len() > Fault::KINDS.len() / 2, "{summary}");
 }
 
+#[tier::slow]
 #[test]
 fn tasks_keep_every_promise_while_their_workers_die() {
     let summary = one_seed(workers::STORY, Faults::all().each_once(), SEED);
@@ -102,13 +110,14 @@ fn stores_that_are_restored_from_a_failing_archive_keep_every_promise_through_sp
     let mut summary = Summary::default();
     for seed in SPLITTING_SEED..SPLITTING_SEED + SEEDS_MAX {
         summary += one_seed(archive::STORY.short(), Faults::all().each_once(), seed);
-        if summary.unreached().is_empty() {
+        if tier::pick!(true, summary.unreached().is_empty()) {
             return;
         }
     }
     panic!("no seed has reached {:?}", summary.unreached());
 }
 
+#[tier::slow]
 #[test]
 fn seeds_that_have_failed_pass() {
     for (story, seed) in [
