@@ -13,8 +13,10 @@ pub fn slow(_arguments: TokenStream, test: TokenStream) -> TokenStream {
     let Some(at) = tokens.iter().position(is_test_attribute) else {
         return parse(r##"compile_error!("`#[tier::slow]` must stand above `#[test]`");"##);
     };
-    if !is_on() {
-        tokens[at] = Group::new(Delimiter::Bracket, parse("allow(dead_code, clippy::unused_async)")).into();
+    if let (false, TokenTree::Group(attribute)) = (is_on(), &tokens[at]) {
+        // Clippy has other rules for tests, so it still sees one.
+        let replaced = format!("[cfg_attr(clippy, {})] #[allow(dead_code)]", attribute.stream());
+        tokens.splice(at..=at, parse(&replaced));
     }
     parse(REBUILD).into_iter().chain(tokens).collect()
 }
@@ -33,9 +35,16 @@ fn is_on() -> bool {
 }
 
 fn is_test_attribute(token: &TokenTree) -> bool {
-    let TokenTree::Group(group) = token else { return false };
-    let is_test = |token| matches!(token, TokenTree::Ident(name) if name.to_string() == "test");
-    group.delimiter() == Delimiter::Bracket && group.stream().into_iter().any(is_test)
+    matches!(token, TokenTree::Group(group) if group.delimiter() == Delimiter::Bracket && names_test(group))
+}
+
+/// A macro such as `proptest!` passes an attribute on inside an invisible group.
+fn names_test(group: &Group) -> bool {
+    group.stream().into_iter().any(|token| match token {
+        TokenTree::Ident(name) => name.to_string() == "test",
+        TokenTree::Group(inner) => inner.delimiter() == Delimiter::None && names_test(&inner),
+        TokenTree::Punct(_) | TokenTree::Literal(_) => false,
+    })
 }
 
 fn parse(code: &str) -> TokenStream {

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::Verdict;
 use crate::cargo::{self, cargo};
+use crate::steps::Tier;
 use crate::stopwatch::Stopwatch;
 
 /// The parts in the order of their runs: a name, the crate, its files, and a pattern for the mutants in them.
@@ -42,7 +43,7 @@ pub(super) fn run(root: &Path, limit: Duration, only: &str) -> Result<Verdict> {
         fs::create_dir_all(&output)?;
         // It changes a copy of the tree, so an interruption leaves no mutant behind.
         let mut command = cargo(root);
-        command.args([
+        Tier::Slow.select(&mut command).args([
             "mutants",
             "--shuffle",
             "--re",
