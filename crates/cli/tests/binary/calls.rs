@@ -178,11 +178,12 @@ async fn what_a_server_takes_is_listed() {
     let bank = Bank::open().await;
     let listed = bank.run(&["--text", "servers", "account"]).await;
     let table = "\
-how   message     in JSON
-cast  deposit@1   u128
-call  repeat@1    {\"text\": string, \"times\": u64}
-call  wait@1      null
-call  withdraw@2  u128
+how   message         in JSON
+cast  deposit@1       u128
+call  repeat@1        {\"text\": string, \"times\": u64}
+call  seconds_left@1  null
+call  wait@1          null
+call  withdraw@2      u128
 ";
     assert_eq!(listed.out, table);
     let listed = bank.run(&["servers", "account", "--on", "bank"]).await.document();
