@@ -1,6 +1,6 @@
 //! The process's limit of open files, and how its connections share that.
 //!
-//! POSIX gives each new file the lowest free descriptor. So the number of a descriptor shows how many are in use, whoever has opened them.
+//! POSIX gives each new file the lowest free descriptor. So the number of a descriptor shows how many are in use in the whole process.
 //!
 //! | descriptors | may be taken by |
 //! |---|---|
