@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::env;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -20,7 +20,18 @@ pub(crate) fn root() -> Result<PathBuf> {
 /// It does not inherit what `cargo run` said of this program's own package. Build scripts read these variables, so `cargo test`
 /// typed by hand and `cargo xtask ci` would each build anew what the other had built.
 pub(crate) fn cargo(root: &Path) -> Command {
-    cargo_at(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), root)
+    cargo_at(own_cargo(), root)
+}
+
+/// Like [`cargo`], at the lowest priority.
+pub(crate) fn nice_cargo(root: &Path) -> Command {
+    let mut command = cargo_at("nice", root);
+    command.args(["-n", "19"]).arg(own_cargo());
+    command
+}
+
+fn own_cargo() -> OsString {
+    env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
 }
 
 /// Like [`cargo`], for the cargo of another toolchain.

@@ -16,7 +16,7 @@ use self::slowest::TestTimes;
 use crate::cargo::{self, cargo};
 use crate::steps::{self, Outcome, Scope, Step, Tier};
 use crate::stopwatch::Stopwatch;
-use crate::{examples, python, tidy};
+use crate::{python, tidy};
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
@@ -56,13 +56,18 @@ fn steps_of_a_change(root: &Path, tier: Tier, allows_skips: bool) -> Vec<Step<'_
     vec![
         Step::new("format", || call(root, "fmt --all --check")),
         Step::new("tidy", || tidy::run(root).map(|()| Outcome::Passed)),
-        Step::new("lints", || {
-            call(root, "clippy --workspace --all-targets --all-features --locked --keep-going -- -D warnings")
-        }),
         Step::new("tests", move || tests(root, tier, allows_skips)),
-        Step::new("examples", || examples::run(root)),
         Step::new("python", move || python::run(root, tier)),
+        Step::in_background("lints", lints(root)),
     ]
+}
+
+/// Tests of real processes mostly wait, and clippy takes the time that they leave. Cargo locks a target folder, so it has its own.
+fn lints(root: &Path) -> Command {
+    let words = "clippy --workspace --all-targets --all-features --locked --keep-going --target-dir target/lints -- -D warnings";
+    let mut command = cargo::nice_cargo(root);
+    command.args(words.split(' '));
+    command
 }
 
 /// A cargo command, its words parted by single spaces.

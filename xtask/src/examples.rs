@@ -14,14 +14,14 @@ use crate::cargo::{self, cargo};
 use crate::steps::Outcome;
 use crate::stopwatch::Stopwatch;
 
-/// The examples that need arguments, or that take minutes without them. Each runs in a folder with the file `cookie`, and gets an
-/// empty input: an example that serves until it is stopped has to stop at the end of its input.
+/// The examples that need arguments, or that take minutes without them. Each row is a run, in a folder with the file `cookie`,
+/// and with an empty input: an example that serves until it is stopped has to stop at the end of its input.
 const ARGUMENTS: &[(&str, &str)] = &[
     ("beside-python", "node cookie"),
-    ("cores", "--seeds 2"),
-    ("figures", "--nodes 10 --runs 1"),
-    ("liveness", "--nodes 10 --runs 1 --only loss"),
     ("ring_balance", "ring.svg"),
+    ("simulate", "--seeds 2"),
+    ("simulate", "--figures --nodes 10 --runs 1"),
+    ("simulate", "--liveness --nodes 10 --runs 1 --only loss"),
     ("traffic", "node one 127.0.0.1:0 data cookie one"),
 ];
 
@@ -40,10 +40,13 @@ pub(crate) fn run(root: &Path) -> Result<Outcome> {
         "--quiet",
     ]))?;
     let target = metadata.target_directory.as_std_path();
-    let failures: Vec<String> = names
-        .iter()
-        .filter_map(|name| run_one(target, name).err().map(|error| format!("example `{name}`: {error:#}")))
-        .collect();
+    let plain = names.iter().filter(|name| !ARGUMENTS.iter().any(|(example, _)| example == *name));
+    let mut failures = Vec::new();
+    for (name, words) in plain.map(|name| (*name, "")).chain(ARGUMENTS.iter().copied()) {
+        if let Err(error) = run_one(target, name, words) {
+            failures.push(format!("example `{name}`: {error:#}"));
+        }
+    }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(Outcome::Passed)
 }
@@ -59,7 +62,7 @@ fn check_names(names: &[&str]) -> Result<()> {
     Ok(())
 }
 
-fn run_one(target: &Path, name: &str) -> Result<()> {
+fn run_one(target: &Path, name: &str, words: &str) -> Result<()> {
     let folder = target.join("examples-run").join(name);
     if folder.exists() {
         fs::remove_dir_all(&folder)?;
@@ -67,9 +70,7 @@ fn run_one(target: &Path, name: &str) -> Result<()> {
     fs::create_dir_all(&folder)?;
     write_cookie(&folder.join("cookie"))?;
     let mut command = Command::new(target.join("debug/examples").join(name));
-    let words =
-        ARGUMENTS.iter().filter(|(example, _)| *example == name).flat_map(|(_, words)| words.split(' '));
-    let shown = cargo::show(command.args(words));
+    let shown = cargo::show(command.args(words.split_whitespace()));
     // The user's own cookie and settings are not for these nodes.
     for (variable, _) in
         std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CLUSTERLUCK"))
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn arguments_without_an_example_and_namesakes_are_errors() {
-        let names: Vec<&str> = ARGUMENTS.iter().map(|(name, _)| *name).collect();
+        let mut names: Vec<&str> = ARGUMENTS.iter().map(|(name, _)| *name).collect();
+        names.dedup();
         assert!(check_names(&[&names[..], &["new"]].concat()).is_ok());
         assert!(check_names(&names[1..]).is_err());
         assert!(check_names(&[&names[..], &["new", "new"]].concat()).is_err());

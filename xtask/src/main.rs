@@ -1,5 +1,6 @@
 //! The workspace's automation: `cargo xtask <command>`.
 
+mod background;
 mod bench;
 mod book;
 mod cargo;

@@ -60,9 +60,9 @@ fn missing_tool(root: &Path) -> Option<&'static str> {
     (!cargo::succeeds(Command::new("openssl").arg("version"))).then_some("no openssl here")
 }
 
-/// The extension, and the Rust programs without which pytest would skip tests. The examples bring the features of the tests.
+/// The extension, and the Rust programs without which pytest would skip tests. The example brings the features of the tests.
 fn build(root: &Path) -> Result<()> {
-    let words = "build --profile=test --workspace --locked --lib --bins --examples";
+    let words = "build --profile=test --workspace --locked --lib --bins --example beside-python";
     cargo::run(cargo(root).args(words.split(' ')))
 }
 

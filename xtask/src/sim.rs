@@ -18,29 +18,12 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    match arguments.arguments.split_first() {
-        Some((first, rest)) if first == "--liveness" => {
-            cargo::run(liveness(root, "run").arg("--").args(rest))
-        }
-        Some((first, rest)) if first == "--figures" => {
-            cargo::run(example(root, "run", "figures").arg("--").args(rest))
-        }
-        _ => cargo::run(simulator(root, "run").arg("--").args(&arguments.arguments)),
-    }
+    cargo::run(simulator(root, "run").arg("--").args(&arguments.arguments))
 }
 
-/// Cargo about to build or run the simulators of the protocol cores. A flag such as `--table` selects one.
+/// Cargo about to build or run the simulators. A flag such as `--table` selects one.
 pub(crate) fn simulator(root: &Path, verb: &str) -> Command {
-    example(root, verb, "cores")
-}
-
-/// Cargo about to build or run the simulator of failure detectors.
-pub(crate) fn liveness(root: &Path, verb: &str) -> Command {
-    example(root, verb, "liveness")
-}
-
-fn example(root: &Path, verb: &str, name: &str) -> Command {
     let mut command = cargo(root);
-    command.args([verb, "--release", "--package", "xtask", "--example", name]);
+    command.args([verb, "--release", "--package", "xtask", "--example", "simulate"]);
     command
 }

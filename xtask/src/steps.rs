@@ -5,12 +5,16 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
+use crate::background::Background;
 use crate::stopwatch::Stopwatch;
 
 pub(crate) struct Step<'a> {
     name: &'static str,
-    run: Box<dyn FnOnce() -> Result<Outcome> + 'a>,
+    /// Called before the first step runs.
+    prepare: Box<dyn FnOnce() -> Run<'a> + 'a>,
 }
+
+type Run<'a> = Box<dyn FnOnce() -> Result<Outcome> + 'a>;
 
 /// How a step ended that did not fail.
 #[derive(Debug, PartialEq, Eq)]
@@ -49,7 +53,16 @@ impl Tier {
 
 impl<'a> Step<'a> {
     pub(crate) fn new(name: &'static str, run: impl FnOnce() -> Result<Outcome> + 'a) -> Self {
-        Self { name, run: Box::new(run) }
+        Self { name, prepare: Box::new(|| Box::new(run)) }
+    }
+
+    /// A command that starts before the first step. In its turn, the step waits for it and prints its output.
+    pub(crate) fn in_background(name: &'static str, mut command: Command) -> Self {
+        let prepare = move || -> Run<'a> {
+            let started = Background::start(&mut command);
+            Box::new(|| started?.finish().map(|()| Outcome::Passed))
+        };
+        Self { name, prepare: Box::new(prepare) }
     }
 }
 
@@ -72,20 +85,21 @@ pub(crate) fn run_with(steps: Vec<Step<'_>>, allows_skips: bool) -> Result<()> {
     let mut rows = Vec::new();
     let mut failures = Vec::new();
     let whole = Stopwatch::start();
-    for step in steps {
-        println!("\n=== {}", step.name);
+    let steps: Vec<_> = steps.into_iter().map(|step| (step.name, (step.prepare)())).collect();
+    for (name, run) in steps {
+        println!("\n=== {name}");
         let stopwatch = Stopwatch::start();
-        let outcome = (step.run)();
+        let outcome = run();
         let passed = stopwatch.passed();
         rows.push(match &outcome {
-            Ok(Outcome::Passed) => row(step.name, passed, "passed"),
-            Ok(Outcome::Skipped(why)) => row(step.name, passed, &format!("skipped: {why}")),
-            Err(_) => row(step.name, passed, "FAILED"),
+            Ok(Outcome::Passed) => row(name, passed, "passed"),
+            Ok(Outcome::Skipped(why)) => row(name, passed, &format!("skipped: {why}")),
+            Err(_) => row(name, passed, "FAILED"),
         });
         match outcome {
-            Err(error) => failures.push(format!("step `{}` failed: {error:#}", step.name)),
+            Err(error) => failures.push(format!("step `{name}` failed: {error:#}")),
             Ok(Outcome::Skipped(why)) if !allows_skips => {
-                failures.push(format!("step `{}` cannot run: {why}", step.name));
+                failures.push(format!("step `{name}` cannot run: {why}"));
             }
             Ok(_) => {}
         }
@@ -112,6 +126,19 @@ mod tests {
     fn a_skipped_step_fails_the_run() {
         let error = run(vec![Step::new("api", || Ok(Outcome::Skipped("no tool")))]).unwrap_err();
         assert_eq!(error.to_string(), "step `api` cannot run: no tool");
+    }
+
+    #[test]
+    fn a_command_in_the_background_runs_beside_earlier_steps_and_fails_in_its_turn() {
+        let folder = tempfile::tempdir().unwrap();
+        let pipe = folder.path().join("pipe");
+        assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+        let mut reader = Command::new("grep");
+        reader.arg("absent").arg(&pipe);
+        // Opening the pipe waits for its reader.
+        let writer = || Ok(std::fs::write(&pipe, "text").map(|()| Outcome::Passed)?);
+        let error = run(vec![Step::new("first", writer), Step::in_background("last", reader)]).unwrap_err();
+        assert!(error.to_string().starts_with("step `last` failed: `grep absent"), "{error}");
     }
 
     #[test]

@@ -8,10 +8,11 @@ use anyhow::Result;
 use super::run_command;
 use crate::cargo::{self, cargo};
 use crate::steps::{Outcome, Scope, Step};
-use crate::{matrix, no_std, projects, python, released, wasm};
+use crate::{examples, matrix, no_std, projects, python, released, wasm};
 
 pub(super) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
     let mut steps = vec![
+        Step::new("examples", || examples::run(root)),
         Step::new("programs", || released::programs::run(root, released::RELEASES)),
         Step::new("docs", || docs(root)),
         Step::new("guide", || guide(root)),
@@ -32,7 +33,7 @@ pub(super) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
     steps
 }
 
-/// An archive on a real S3 server. The test starts it.
+/// An archive on a real S3 server, which the test starts, and the unit tests of that feature.
 fn s3(root: &Path) -> Result<Outcome> {
     let weed = cargo::tool(root, "weed");
     if !cargo::succeeds(Command::new(&weed).arg("version")) {
@@ -40,7 +41,7 @@ fn s3(root: &Path) -> Result<Outcome> {
     }
     run_command(
         cargo(root)
-            .args("test -p clusterluck-shards --features s3 --test s3 --locked".split(' '))
+            .args("test -p clusterluck-shards --features s3 --lib --test s3 --locked".split(' '))
             .env("WEED", weed),
     )
 }

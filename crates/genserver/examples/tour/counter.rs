@@ -43,7 +43,7 @@ impl HandleCall<AtLeast> for Counter {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let system = System::local();
     let counter = system.spawn("counter", Counter::default()).await?;
     let three = tokio::task::JoinSet::from_iter([counter.call(AtLeast(3)), counter.call(AtLeast(1))]);

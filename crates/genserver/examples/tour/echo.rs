@@ -29,7 +29,7 @@ impl HandleCall<Say> for Echo {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let system = System::local();
     let echo = system.spawn("echo", Echo).await?;
     println!("{}", echo.call(Say("hello".into())).await?);

@@ -98,7 +98,7 @@ async fn node(network: &MemoryNetwork, id: &str, cookie: &Cookie) -> (Kernel, Sy
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (network, cookie) = (MemoryNetwork::new(), Cookie::generate()?);
     let (one, primaries) = node(&network, "one", &cookie).await;
     let (two, standbys) = node(&network, "two", &cookie).await;

@@ -31,7 +31,7 @@ async fn worker(system: &System, job: usize) -> Option<LocalAddr<Worker>> {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut pool = Supervisor::new(Strategy::OneForOne).intensity(3, Duration::from_secs(5));
     for number in 0..WORKERS {
         pool = pool.child(Child::new(format!("worker-{number}"), || Worker));

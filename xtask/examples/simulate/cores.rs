@@ -1,4 +1,4 @@
-//! Runs the simulator of one protocol core over many seeds, and prints its statistics. `cargo xtask sim` builds and runs this.
+//! Runs the simulator of one protocol core over many seeds, and prints its statistics.
 
 use std::fmt::{Debug, Display};
 use std::num::NonZeroUsize;
@@ -57,7 +57,7 @@ macro_rules! run {
     }};
 }
 
-fn main() -> Result<ExitCode> {
+pub(crate) fn run() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     let failed = if arguments.keyed {
         use keyed::{proto::Rule, sim::Scenario, sim::Story};

@@ -21,8 +21,8 @@ struct Arguments {
     minute: bool,
 }
 
-fn main() -> ExitCode {
-    match arguments(std::env::args().skip(1).collect()) {
+pub(crate) fn run(words: VecDeque<String>) -> ExitCode {
+    match arguments(words) {
         Ok(arguments) if arguments.minute => minute(&arguments),
         Ok(arguments) => tables(&arguments),
         Err(complaint) => {

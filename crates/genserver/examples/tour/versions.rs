@@ -109,7 +109,7 @@ async fn node(network: &MemoryNetwork, id: &str, cookie: &Cookie) -> (Kernel, Sy
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (network, cookie) = (MemoryNetwork::new(), Cookie::generate()?);
     let (new, stores) = node(&network, "new", &cookie).await;
     let (old, clients) = node(&network, "old", &cookie).await;

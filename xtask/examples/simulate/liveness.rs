@@ -45,8 +45,8 @@ impl Table {
     }
 }
 
-fn main() -> ExitCode {
-    match arguments(std::env::args().skip(1).collect()) {
+pub(crate) fn run(words: VecDeque<String>) -> ExitCode {
+    match arguments(words) {
         Ok(arguments) if arguments.soak > 0 => soak(arguments.seed, arguments.soak),
         Ok(arguments) => {
             tables(&arguments);
