@@ -186,7 +186,10 @@ impl<'a> Facts<'a> {
         let end = earlier.end;
         self.history.signals().filter_map(move |(place, _)| {
             let after = match self.received {
-                Some(received) => received.get(&place).copied(),
+                // The function may have begun the wait in a race, and have come back to it because of that outcome.
+                Some(received) => {
+                    received.get(&place).map(|after| if place > end { end.max(*after) } else { *after })
+                }
                 None => (place >= first_unread).then_some(end),
             };
             Some((place, after.filter(|after| *after >= end)?))

@@ -341,11 +341,11 @@ impl<'f> Search<'f> {
     fn is_overtaken(&self, failed: Failed<'f>, level: Level, blame: &Blame<'f>) -> bool {
         let is_credible = match blame {
             Blame::Recorded(_) => true,
-            // A timeout has no text, so any failure may stand for it.
-            Blame::Presumed(last) if !failed.named.has_failed() => {
-                last.iter().any(|last| quotes(self.outcome, last.named))
+            Blame::Presumed(last) => {
+                let is_quoted =
+                    quotes(self.outcome, failed.named) || self.outcome.is_timeout_of(own_name(failed.named));
+                !last.is_empty() && !is_quoted
             }
-            Blame::Presumed(last) => !last.is_empty() && !quotes(self.outcome, failed.named),
         };
         is_credible
             && self.fallbacks(failed, level).any(|fallback| self.precedes(fallback, blame.failures()))

@@ -54,7 +54,10 @@ impl<'a> Planner<'a> {
         self.signals.taken = taken.filter(|place| Some(*place) <= earliest).collect();
 
         let retried = self.failures.retried.iter().map(|place| &facts.operations[place]);
-        for failed in retried.filter(|failed| failed.entry.sort.is_effect() && !failed.is_dropped()) {
+        // A timeout stands for the operations that it has dropped.
+        let may_repeat_effect =
+            |failed: &&Operation<'_>| failed.entry.sort.is_effect() || failed.entry.sort == Sort::Sleep;
+        for failed in retried.filter(may_repeat_effect).filter(|failed| !failed.is_dropped()) {
             if !failed.entry.is_cancellation()
                 && !self.choices.blames(failed.entry)
                 && !self.cut.contains(&failed.place)

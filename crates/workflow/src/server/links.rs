@@ -3,6 +3,7 @@
 use durable::DurableCx;
 use genserver::{Cx, HandleCast, Outcome};
 
+use super::schedules::is_scheduled_run;
 use super::{Phase, Server, definition, own_key, run_at, typed};
 use crate::format::failure::Failure;
 use crate::format::features::Features;
@@ -17,6 +18,9 @@ impl HandleCast<Link> for Server {
             Link::Request { run, ticket } => match run.key() {
                 Some(key) if self.extras.timetable.is_some() => self.line_up(key.name(), ticket, cx).await,
                 Some(key) if self.has_child(key.as_str()) => self.admit_child(key.as_str(), ticket, cx).await,
+                Some(key) if matches!(self.phase, Phase::Absent) && is_scheduled_run(&run, cx) => {
+                    self.line_up_after_deletion(key.name(), ticket, cx).await;
+                }
                 // Its starter is gone, and has no rule for it any more.
                 _ => cx.send_unlimited(&typed(&run, cx), Link::Proceed { ticket }),
             },

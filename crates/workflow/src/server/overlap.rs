@@ -61,6 +61,13 @@ impl Server {
         self.start_waiting(cx).await;
     }
 
+    /// A deleted schedule is stored again while this run works, because it may be set again meanwhile.
+    pub(super) async fn line_up_after_deletion(&mut self, key: &str, ticket: u64, cx: &mut Cx<Self>) {
+        self.extras.timetable = Some(Default::default());
+        self.line_up(key, ticket, cx).await;
+        self.watch_open_runs(cx);
+    }
+
     pub(super) async fn run_ended(&mut self, RunEnded { key, status }: RunEnded, cx: &mut Cx<Self>) {
         let Some(timetable) = &mut self.extras.timetable else { return };
         timetable.open.retain(|open| *open != key);

@@ -53,7 +53,7 @@ impl Server {
 
     /// Replays a copy of a function that has failed, for the facts that the run lacks: its ending, and the signals that it has received.
     ///
-    /// `None` unless the copy takes the same operations to the same failure, which a deploy may prevent.
+    /// `None` unless the copy takes the same operations, and then fails too. A deploy may prevent that, but may reword the failure.
     fn replay_failure(
         &self,
         history: &History,
@@ -79,7 +79,7 @@ impl Server {
         let Some(End::Returned(Err(replayed))) = check::replay(&copy, &mut function) else { return None };
         let replay = &copy.lock().replay;
         let is_reached = |(_, entry): (usize, &Entry)| replay.history().is_reached(&entry.name, entry.nth);
-        if replayed.recorded() != failure.clone().recorded() || !history.operations().all(is_reached) {
+        if replayed.status() != failure.status() || !history.operations().all(is_reached) {
             return None;
         }
         Some((replay.ending()?, replay.received_signals().clone()))

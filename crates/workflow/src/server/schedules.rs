@@ -18,7 +18,7 @@ use crate::format::links::Link;
 use crate::format::payload::Payload;
 use crate::format::summary::Warning;
 use crate::format::timetable::{Overlap, PastRun, Timetable};
-use crate::format::wire::{Alarm, Control, KIND_PREFIX, Launch, Origin, Start};
+use crate::format::wire::{Alarm, Control, KIND_PREFIX, Launch, Origin, RunAddr, Start};
 
 /// Stores the schedules that a kind declares, however long the store takes to accept them.
 pub(super) async fn declare_schedules(definition: Arc<Definition>) {
@@ -213,7 +213,7 @@ impl Server {
     pub(super) fn start_run(&mut self, due_ms: u64, cx: &mut Cx<Self>) -> bool {
         let Phase::Scheduled(input) = &self.phase else { return false };
         let time = i64::try_from(now_ms(cx)).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-        let key = format!("{}/{:.3}", shortened(cx.key(), 230), time.unwrap_or_default());
+        let key = format!("{}{:.3}", run_prefix(cx), time.unwrap_or_default());
         if let Some(timetable) = &mut self.extras.timetable {
             if timetable.past.iter().any(|past| past.key.as_ref() == Some(&key)) {
                 return false;
@@ -231,6 +231,19 @@ impl Server {
         }
         true
     }
+}
+
+/// Whether a schedule under this server's key would give a run that key.
+pub(super) fn is_scheduled_run(run: &RunAddr, cx: &mut Cx<Server>) -> bool {
+    let Some(key) = run.key() else { return false };
+    let time = key.name().strip_prefix(&run_prefix(cx));
+    time.is_some_and(|time| time.parse::<jiff::Timestamp>().is_ok())
+        && definition(cx).run::<Server>(key.name()).key() == Some(key)
+}
+
+/// The time of its start follows it in the key of a run.
+fn run_prefix(cx: &mut Cx<Server>) -> String {
+    format!("{}/", shortened(cx.key(), 230))
 }
 
 /// What the members declare for this key. Below version 4 of the store only this node counts.

@@ -146,6 +146,25 @@ fn the_resumed_runs_of_a_cancelled_schedule_keep_its_policy() {
 }
 
 #[test]
+fn a_schedule_that_is_set_again_knows_a_run_that_was_resumed_after_its_deletion() {
+    on_strict(billing, defaults, async |site, ran| {
+        let key = fail_three(&site, &ran, Overlap::Skip, 30).await.remove(0);
+        site.with(async |store| run(&store, "bills").delete().await).await?;
+        site.world.run_for(60 * SECOND).await;
+        let set_again = async move |store: Store| {
+            run(&store, &key).resume().await?;
+            pass(1).await;
+            run(&store, "bills").start_on(&Schedule::every(10 * SECOND), &30).await?;
+            run(&store, "bills").set_overlap(Overlap::Skip).await
+        };
+        site.with(set_again).await?;
+        site.world.run_for(60 * SECOND).await;
+        assert_eq!(ran.most_at_once("bills"), 1);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_deleted_schedule_is_removed_although_its_run_has_vanished() {
     on_strict(billing, defaults, async |site, ran| {
         let key = fail_three(&site, &ran, Overlap::Skip, 50).await.remove(3);

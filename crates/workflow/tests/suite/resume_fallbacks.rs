@@ -67,23 +67,35 @@ async fn order(wf: Workflow, Outside { ran, counters, .. }: Outside, input: u64)
     saga.run(body).await.map(|()| String::new())
 }
 
-/// A deploy whose function fails with other texts, so that a resume cannot replay the failure.
-pub(super) fn reworded<F>(
+/// A deploy whose function waits where it has failed, so that a resume cannot replay the failure.
+pub(super) fn lingering<F>(
     ran: &Ran,
     function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
 ) -> Build
 where
     F: Future<Output = Outcome> + Send + 'static,
 {
-    let reworded = move |wf, outside, input| {
+    let lingering = move |wf, outside, input| {
         let outcome = function(wf, outside, input);
-        async { outcome.await.map_err(|failure| Failure::new(format!("sorry: {failure}"))) }
+        async {
+            match outcome.await {
+                Err(_) => std::future::pending().await,
+                completed => completed,
+            }
+        }
+    };
+    declared(ran, lingering, defaults)
+}
+
+fn reworded(ran: &Ran) -> Build {
+    let reworded = async |wf, outside, input| {
+        order(wf, outside, input).await.map_err(|failure| Failure::new(format!("sorry: {failure}")))
     };
     declared(ran, reworded, defaults)
 }
 
 /// Fails a run of each chosen combination, and resumes them without choices.
-fn check_orders(version: u32, is_deployed: bool, is_chosen: fn(Handled, Fatal) -> bool) {
+fn check_orders(version: u32, deploy: Option<fn(&Ran) -> Build>, is_chosen: fn(Handled, Fatal) -> bool) {
     let ran = Ran::default();
     at_version(version, declared(&ran, order, defaults), move |site| {
         let ran = ran.cleared();
@@ -103,8 +115,8 @@ fn check_orders(version: u32, is_deployed: bool, is_chosen: fn(Handled, Fatal) -
             for counter_key in ["stock", "points"] {
                 site.with(async move |store| counter(&store, counter_key).add(99).await).await?;
             }
-            if is_deployed {
-                site.switch_to(reworded(&ran, order)).await;
+            if let Some(deploy) = deploy {
+                site.switch_to(deploy(&ran)).await;
             }
             for (key, _) in &runs {
                 let resumed =
@@ -124,15 +136,18 @@ fn check_orders(version: u32, is_deployed: bool, is_chosen: fn(Handled, Fatal) -
 #[test]
 fn a_handled_failure_raises_no_question_when_a_later_saga_fails() {
     for version in [3, 4] {
-        check_orders(version, false, |_, _| true);
+        check_orders(version, None, |_, _| true);
     }
 }
 
 #[test]
 fn a_handled_failure_raises_no_question_after_a_deploy() {
-    check_orders(4, true, |_, _| true);
-    // The journal of version 3 has only texts to go by, and no trace of a deadline.
-    check_orders(3, true, |handled, _| matches!(handled, Handled::Refusal | Handled::Failure));
+    check_orders(3, Some(reworded), |_, _| true);
+    check_orders(4, Some(|ran| lingering(ran, order)), |_, _| true);
+    // Without a replay, the journal of version 3 has only texts to go by, and no trace of a deadline.
+    check_orders(3, Some(|ran| lingering(ran, order)), |handled, _| {
+        matches!(handled, Handled::Refusal | Handled::Failure)
+    });
 }
 
 /// If the card is declined, the customer pays by a transfer. A bug then fails the run, with a failure of its own or with that of the card.
@@ -195,4 +210,60 @@ fn a_failure_stays_if_the_function_has_gone_on_from_its_signal() {
         assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["stock"]);
         Ok(())
     });
+}
+
+#[test]
+fn a_handled_timeout_stays_when_a_later_failure_gets_another_text() {
+    async fn quoted(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        if wf.timeout("quote", SECOND, wf.signal::<()>("quoted")).await.is_err() {
+            act(&wf, &ran, "invoice").await?;
+        }
+        act(&wf, &ran, "ship").await.map(|()| String::new()).map_err(|_| Failure::new("not shipped"))
+    }
+    on_strict(quoted, defaults, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["ship"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_resume_offers_to_keep_a_timeout_or_a_raced_failure_that_a_signal_has_made_up_for() {
+    async fn paying(wf: Workflow, Outside { ran, .. }: Outside, is_raced: u64) -> Outcome {
+        let mut transfer = std::pin::pin!(wf.signal::<()>("transferred").into_future());
+        let paid = if is_raced > 0 {
+            tokio::select! {
+                biased;
+                paid = act(&wf, &ran, "card") => paid,
+                paid = &mut transfer => paid,
+            }
+        } else {
+            let card = wf.step("card", |_| std::future::pending::<Result<(), Failure>>());
+            wf.timeout("limit", SECOND, card).await
+        };
+        if let Err(failure) = paid {
+            transfer.await?;
+            return Err(Failure::new(format!("a bad reference after: {failure}")));
+        }
+        Ok(String::new())
+    }
+    for (version, is_raced, failed) in
+        [(4, 0, "limit#1"), (3, 0, "limit#1"), (4, 1, "card#1"), (3, 1, "card#1")]
+    {
+        let ran = Ran::default();
+        at_version(version, declared(&ran, paying, defaults), move |site| {
+            let ran = ran.cleared();
+            async move {
+                ran.note("break card");
+                site.begin("a", is_raced).await;
+                site.world.run_for(5 * SECOND).await;
+                site.signal("a", "transferred").await;
+                site.result("a").await.unwrap_err();
+                assert_refused(site.resume("a", Resume::new()).await, &format!("`keep {failed}`"));
+                let kept = site.resume("a", Resume::new().keep(failed).keep_all().dry_run()).await?;
+                assert_eq!(kept.repeated, [""; 0], "{version} {failed}");
+                Ok(())
+            }
+        });
+    }
 }

@@ -5,7 +5,7 @@ use workflow::{Failure, Resume, Workflow};
 
 use super::builds::{Site, on_build};
 use super::flows::*;
-use super::resume_fallbacks::reworded;
+use super::resume_fallbacks::lingering;
 use super::resumes::{act, assert_refused, effects};
 use super::versions::at_version;
 
@@ -158,7 +158,7 @@ fn an_old_journal_asks_before_the_kept_failure_of_a_child_overtakes_its_timeout(
     }
     at(3, joined, async |site, ran| {
         site.fail(&ran, "ship", 0).await;
-        site.switch_to(reworded(&ran, joined)).await;
+        site.switch_to(lingering(&ran, joined)).await;
         let choices = Resume::new().keep("order#1");
         assert_refused(site.resume("a", choices.clone()).await, "`keep limit#1`");
         assert_eq!(site.resume("a", choices.keep("limit#1")).await?.repeated, ["ship"]);
@@ -235,7 +235,7 @@ fn a_timeout_that_has_ended_beside_the_cause_is_not_kept() {
     at(3, nested, async |site, ran| {
         site.fail(&ran, "nothing", 0).await;
         assert_eq!(site.resume("a", Resume::new().dry_run()).await?.repeated, ["inner", "outer"]);
-        site.switch_to(reworded(&ran, nested)).await;
+        site.switch_to(lingering(&ran, nested)).await;
         assert_refused(site.resume("a", Resume::new()).await, "`repeat outer#1`");
         Ok(())
     });

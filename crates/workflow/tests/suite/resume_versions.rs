@@ -3,7 +3,7 @@
 use workflow::{Resume, Status};
 
 use super::flows::*;
-use super::resume_fallbacks::reworded;
+use super::resume_fallbacks::lingering;
 use super::resume_rows::{confirmed, outage, punctual, subscribing, trip};
 use super::resumes::{assert_refused, effects};
 use super::versions::at_version;
@@ -17,7 +17,7 @@ fn the_operator_chooses_among_equal_failures() {
             site.fail(&ran, "ship", 0).await;
             let replayed = site.resume("a", Resume::new().keep_all().dry_run()).await?;
             assert_eq!(replayed.repeated, ["ship", "alert"]);
-            site.switch_to(reworded(&ran, outage)).await;
+            site.switch_to(lingering(&ran, outage)).await;
             assert_refused(site.resume("a", Resume::new().keep_all()).await, "handled the failure of `card`");
             site.resume("a", Resume::new().keep("card").repeat("failed:ship").keep("alert")).await?;
             site.result("a").await?;
