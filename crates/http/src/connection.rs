@@ -17,13 +17,14 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use netkernel::host;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::Instant;
 use tower_service::Service;
 
-use crate::connections::{Activity, Stage};
+use crate::connections::{Activity, Spare, Stage};
 use crate::problem::{Cause, MEDIA_TYPE, Problem};
 use crate::serving::Draining;
 
@@ -76,10 +77,15 @@ async fn respond(socket: &Watched, peer: impl Clone + Send + Sync + 'static, sha
         let responding = Responding(socket.clone());
         request.extensions_mut().insert(shared.draining.clone());
         request.extensions_mut().insert(ConnectInfo(peer.clone()));
+        let is_spare = socket.activity.is_spare;
+        if is_spare {
+            request.extensions_mut().insert(Spare);
+            request.extensions_mut().remove::<OnUpgrade>();
+        }
         let response = shared.router.clone().call(request);
         async move {
             let mut response = response.await?;
-            if shared.draining.0.is_cancelled() {
+            if is_spare || shared.draining.0.is_cancelled() {
                 response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response.map(|body| {
@@ -98,6 +104,10 @@ async fn respond(socket: &Watched, peer: impl Clone + Send + Sync + 'static, sha
         biased;
         ended = connection.as_mut() => ended,
         () = socket.activity.closing.cancelled() => {
+            // hyper would wait for the rest of the head, while the server needs the room.
+            if !shared.draining.0.is_cancelled() && socket.activity.is_silent_in_head() {
+                return;
+            }
             connection.as_mut().graceful_shutdown();
             connection.await
         }

@@ -29,7 +29,13 @@ pub(crate) struct Activity {
     stage: Mutex<Stage>,
     /// The connection closes as soon as it has no request.
     pub(crate) closing: CancellationToken,
+    /// It has a descriptor beyond the share of clients. So it gets one answer, and cannot stay open for a stream or a WebSocket.
+    pub(crate) is_spare: bool,
 }
+
+/// An extension of a request on a [spare](Activity::is_spare) connection.
+#[derive(Clone)]
+pub(crate) struct Spare;
 
 /// With when it began.
 #[derive(Clone, Copy)]
@@ -50,12 +56,18 @@ pub(crate) struct Admitted {
 impl Connections {
     /// Waits until there is room for a connection that was just accepted.
     pub(crate) async fn admit(self: &Arc<Self>) -> Admitted {
-        while !self.has_room() {
-            self.lock().close_idle();
+        let is_spare = loop {
+            if self.count() < CONNECTIONS_MAX && open_files::has_room_for_client() {
+                break false;
+            }
+            let has_idle = self.lock().close_idle();
+            if !has_idle && self.lock().has_spare() {
+                break true;
+            }
             let _others_may_free_descriptors = timeout(RECHECK_AFTER, self.has_closed_one.notified()).await;
-        }
+        };
         let stage = Mutex::new(Stage::Head(Instant::now()));
-        let activity = Arc::new(Activity { stage, closing: self.closing.child_token() });
+        let activity = Arc::new(Activity { stage, closing: self.closing.child_token(), is_spare });
         let mut open = self.lock();
         open.admitted += 1;
         let number = open.admitted;
@@ -67,14 +79,6 @@ impl Connections {
         self.lock().by_number.len()
     }
 
-    fn has_room(&self) -> bool {
-        match self.count() {
-            ..CONNECTIONS_MIN => true,
-            CONNECTIONS_MAX.. => false,
-            _ => open_files::has_room_for_client(),
-        }
-    }
-
     fn lock(&self) -> MutexGuard<'_, Open> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -82,7 +86,9 @@ impl Connections {
 
 impl Open {
     /// Closes those that have been idle longest, up to an eighth of all. Closing takes a round trip, so one at a time would be slow.
-    fn close_idle(&mut self) {
+    ///
+    /// Returns whether there are any.
+    fn close_idle(&mut self) -> bool {
         let connections = self.by_number.len();
         let idle = self.by_number.values().filter_map(|activity| Some((activity.idle_since()?, activity)));
         let mut idle = Vec::from_iter(idle);
@@ -98,12 +104,21 @@ impl Open {
             );
             self.warned_at = Some(Instant::now());
         }
+        !idle.is_empty()
+    }
+
+    fn has_spare(&self) -> bool {
+        self.by_number.values().filter(|activity| activity.is_spare).count() < SPARE_MAX
     }
 }
 
 impl Activity {
     pub(crate) fn stage(&self) -> MutexGuard<'_, Stage> {
         self.stage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn is_silent_in_head(&self) -> bool {
+        matches!(*self.stage(), Stage::Head(since) if since.elapsed() >= SILENT_AFTER)
     }
 
     /// A browser may open a connection in advance, and send nothing.
@@ -130,8 +145,8 @@ pub(crate) fn streams_max() -> usize {
 }
 
 const CONNECTIONS_MAX: usize = 16_384;
-/// A server still answers if the rest of its process has taken all descriptors that clients may have.
-const CONNECTIONS_MIN: usize = 8;
+/// A server still answers calls if streams, WebSockets or the rest of its process have taken all descriptors that clients may have.
+const SPARE_MAX: usize = 8;
 const SILENT_AFTER: Duration = Duration::from_secs(1);
 const RECHECK_AFTER: Duration = Duration::from_millis(100);
 const WARNING_PERIOD: Duration = Duration::from_secs(600);

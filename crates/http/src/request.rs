@@ -13,6 +13,7 @@ use netkernel::input::quote::shortened;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
+use crate::connections::Spare;
 use crate::endpoint::KEY_BYTES_MAX;
 use crate::problem::{Cause, Problem};
 use crate::serving::Draining;
@@ -60,9 +61,12 @@ impl Request {
 
     /// Counts it among the open streams and waits.
     pub(crate) fn stay_open(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        let has_descriptor = self.head.extensions.get::<Spare>().is_none();
         Arc::clone(&self.streams)
             .try_acquire_owned()
-            .map_err(|_| Problem::new(Cause::Overloaded, "too many streams and waits are open"))
+            .ok()
+            .filter(|_| has_descriptor)
+            .ok_or_else(|| Problem::new(Cause::Overloaded, "too many streams and waits are open"))
     }
 
     /// Completes after this time, or when the server begins to drain.

@@ -20,7 +20,7 @@ use crate::connections::Connections;
 /// It closes a connection that takes 10 s for the head of a request, reads nothing of a response for 30 s, or is
 /// idle for 11 minutes. Routes can extract `ConnectInfo`.
 ///
-/// It raises the process's soft [limit of open files](open_files), and leaves a quarter of that to the rest of the process.
+/// It raises the process's soft [limit of open files](open_files), and leaves a quarter of that, at most 4,096, to the rest of the process.
 /// When it is full, or has 16,384 connections, it closes those that have been idle longest.
 #[must_use = "the server stops when it is dropped"]
 pub struct Serving {

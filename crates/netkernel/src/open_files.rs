@@ -5,7 +5,7 @@
 //! | descriptors | may be taken by |
 //! |---|---|
 //! | the first three quarters, or all but 4,096 | anything, including the clients of an HTTP server |
-//! | up to the last 32, or the last eighth | sessions of the mesh, and what may take the rest |
+//! | up to the last 32, or the last eighth | sessions of the mesh, and everything in the next row |
 //! | the rest | files, probes, name lookups and operators |
 //!
 //! Other systems than Unix have no such limit.
