@@ -125,9 +125,11 @@ impl Objects for Bucket {
                 // A server that rejects the headers may close the connection before the body is sent.
                 Err(error) if is_permanent(&error) || error.kind() == ErrorKind::ConnectionAborted => {
                     let second = self.upload(name, bytes, !has_checksum).await;
-                    second.map_err(
-                        |second| if error.kind() == ErrorKind::InvalidInput { second } else { error },
-                    )
+                    second.map_err(|second| match (error.kind(), second.kind()) {
+                        (ErrorKind::InvalidInput, _)
+                        | (ErrorKind::ConnectionAborted, ErrorKind::PermissionDenied) => second,
+                        _ => error,
+                    })
                 }
                 uploaded => uploaded,
             }
