@@ -14,7 +14,8 @@ def _field_names(of: Any) -> list[str] | None:
     return _types.field_names(of)
 
 
-def _is_record(value: object) -> bool:
+def is_record(value: object) -> bool:
+    """Whether it is an object of a dataclass or a model."""
     of: Any = type(value)
     return _field_names(of) is not None
 
@@ -36,22 +37,17 @@ def _has_base(of: Any) -> bool:
 
 def outermost(value: object) -> Iterator[Any]:
     """The objects of dataclasses and models in a value that are not inside another one."""
-    if _is_record(value):
+    if is_record(value):
         yield value
     else:
         for _, part in parts(value):
             yield from outermost(part)
 
 
-def holds_derived(value: object) -> bool:
-    """Whether `is_derived` is true of a part of the value, at any depth."""
-    return any(is_derived(part) or holds_derived(part) for _, part in parts(value))
-
-
 def compare(live: Any, reloaded: Any, at: str) -> list[Any]:
     """Raises `TypeError` if an object has changed its class. Returns those that were read without a type."""
-    if _is_record(live):
-        if not _is_record(reloaded):
+    if is_record(live):
+        if not is_record(reloaded):
             return [live]
         if _without_arguments(type(live)) is not _without_arguments(type(reloaded)) and not _has_extras(reloaded):
             name = type(live).__name__
@@ -66,7 +62,7 @@ def compare(live: Any, reloaded: Any, at: str) -> list[Any]:
         pairs = [("element", one, other) for one, other in zip(*changed, strict=False)]
     else:
         others = (other for _, other in parts(reloaded))
-        if isinstance(live, Mapping) and _is_record(reloaded):
+        if isinstance(live, Mapping) and is_record(reloaded):
             others = (getattr(reloaded, str(key), None) for key in live)
         elif isinstance(live, Mapping) and isinstance(reloaded, Mapping) and live.keys() == reloaded.keys():
             others = (reloaded[key] for key in live)

@@ -37,7 +37,7 @@ class Rows:
     def check_reads(self) -> None:
         """Raises `TypeError` if the handler has changed a value as if that changed its row."""
         for (_, key), reads in self.watched.items():
-            if any(_values.dump(read.value) != read.text for read in reads):
+            if any(_values.dump_unchecked(read.value) != read.text for read in reads):
                 raise TypeError(
                     f"the value of the row {shorten(key)} was changed, but it is a copy and would not be stored: "
                     "assign it to its key in a `Map`, or change a copy of your own"
@@ -108,7 +108,7 @@ class Collection(_values.InRows):
             rows.partly_read.add((self._slot, key))
         if isinstance(value, str | int | float) or rows.reads >= WATCHED_MAX:
             return _Read(value, text, unknown)
-        read = _Read(value, _values.dump(value), unknown)
+        read = _Read(value, _values.dump_unchecked(value), unknown)
         rows.watched.setdefault((self._slot, key), []).append(read)
         rows.reads += 1
         return read

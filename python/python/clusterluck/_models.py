@@ -3,7 +3,7 @@
 import inspect
 import json
 from collections.abc import Callable, Collection, Iterator
-from typing import Any
+from typing import Any, cast
 
 from clusterluck import _scalars, _types
 from clusterluck._quoting import shorten
@@ -52,6 +52,24 @@ def write(
             "check its aliases, validators and serializers"
         )
     return plain
+
+
+def constructor(of: Any) -> Callable[..., Any]:
+    """Makes an object of a dataclass from its fields by name. One of pydantic would look only for their aliases."""
+    with_init = next(base for base in of.__mro__ if "__init__" in vars(base))
+    fields = vars(with_init).get("__pydantic_fields__", {}).values()
+    if not any(field.alias or field.validation_alias for field in fields):
+        return cast(Callable[..., Any], of)
+    from pydantic_core import ArgsKwargs
+
+    def construct(**given: object) -> Any:
+        made = of.__new__(of)
+        of.__pydantic_validator__.validate_python(
+            ArgsKwargs((), given), self_instance=made, by_alias=False, by_name=True
+        )
+        return made
+
+    return construct
 
 
 def unknown_fields(model: Any, plain: Any) -> UnknownFields:

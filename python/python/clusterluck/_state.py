@@ -1,13 +1,11 @@
 """Checks that a durable server's object holds nothing that storing it would lose or change."""
 
 import dataclasses
-import functools
 import inspect
 from typing import Any, ClassVar, get_origin, get_type_hints
 
-from clusterluck import _scalars, _types, _values
+from clusterluck import _equality, _types, _values
 from clusterluck._numbers import Rounded
-from clusterluck._quoting import shorten
 
 
 def check_class(of: type) -> None:
@@ -35,12 +33,12 @@ def check(server: object, plain: Any, of: type) -> None:
         raise TypeError(of.__name__ + str(error).removeprefix("it")) from None
     except ValueError as error:
         raise TypeError(f"the new state does not match the types of {of.__name__}: {error}") from None
-    _compare(server, reloaded, of.__name__)
+    _equality.compare(server, reloaded, of.__name__)
 
 
 def dump_row(value: object, of: Any, at: str) -> str:
     """A value of a collection in JSON. Raises `TypeError` unless it comes back from that as it is."""
-    return _values.dump(reload_row(value, of, at))  # the 1 of a `float` is stored as 1.0
+    return _values.dump_unchecked(reload_row(value, of, at))  # the 1 of a `float` is stored as 1.0
 
 
 def reload_row(value: object, of: Any, at: str) -> object:
@@ -49,37 +47,5 @@ def reload_row(value: object, of: Any, at: str) -> object:
         reloaded = _values.read(_values.load(_values.dump(value)), of, at)
     except ValueError as error:
         raise TypeError(f"it does not match the types of its collection: {error}") from None
-    _compare(value, reloaded, at)
+    _equality.compare(value, reloaded, at)
     return reloaded
-
-
-def _compare(live: Any, reloaded: Any, at: str) -> None:
-    """A dataclass's own `==` may skip fields, or compare identities."""
-    if type(live) in (int, str, float, bool) and live == reloaded:  # most values, so this saves the checks below
-        return
-    if type(live) is type(reloaded) and (fields := _types.field_names(type(live))) is not None:
-        for name in getattr(live, "__dict__", ()):
-            if not (name in fields or _is_transient(type(live), name)):
-                raise TypeError(
-                    f"{shorten(at)}.{name} is not a field, so it would not be stored: "
-                    f"declare it, or name it `_{name}` if it lasts for one turn"
-                )
-        for name in fields:
-            _compare(getattr(live, name), getattr(reloaded, name), f"{at}.{name}")
-        if _types.is_model(type(live)):
-            _compare(live.model_extra, reloaded.model_extra, at)
-    elif isinstance(live, dict) and isinstance(reloaded, dict) and live.keys() == reloaded.keys():
-        for key, value in live.items():
-            _compare(value, reloaded[key], f"{at}[{key!r}]")
-    elif any(isinstance(live, of) and isinstance(reloaded, of) for of in (list, tuple)) and len(live) == len(reloaded):
-        for index, item in enumerate(live):
-            _compare(item, reloaded[index], f"{at}[{index}]")
-    elif not _scalars.are_equal(live, reloaded):
-        raise TypeError(
-            f"{shorten(at)} would change when it is stored as JSON and read back: "
-            "give the field the exact type of what it holds, such as `dict[int, int]`"
-        )
-
-
-def _is_transient(of: type, name: str) -> bool:
-    return name.startswith("_") or isinstance(getattr(of, name, None), functools.cached_property)

@@ -140,7 +140,7 @@ class Function:
 
     def _succeed(self, attempt: _native.Attempt, result: object) -> None:
         try:
-            attempt.succeed(_values.dump_as(result, self._result))
+            attempt.succeed(_values.dump_as(result, self._result, is_sent=True))
         except (TypeError, ValueError, RecursionError) as error:
             raise Failure.permanent(f"its result cannot be recorded: {error}") from None
 

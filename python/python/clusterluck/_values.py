@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterator
 from decimal import Decimal
 from typing import Any, Literal, Union, get_args, get_origin, is_typeddict
 
-from clusterluck import _classes, _models, _numbers, _scalars, _types
+from clusterluck import _classes, _equality, _models, _numbers, _scalars, _types
 from clusterluck._errors import CallFailed
 from clusterluck._models import UnknownFields
 from clusterluck._quoting import quote, refuse, shorten
@@ -47,20 +47,29 @@ _STRICT_FROM_PYTHON = "\t\r\t" + STRICT
 
 
 def dump(value: object, marker: str = "") -> str:
-    """The value in JSON. Raises `TypeError` or `ValueError` if it has no JSON form, or a part would lose its class.
+    """The value in JSON. Raises `TypeError` or `ValueError` if it has no JSON form, or an object would come back changed.
 
     `marker` is appended if it has an object of a subclass whose declared type only the reader knows.
     """
     if type(value) is Encoded:
         return str(value)
     try:
+        return _encode_data(value)
+    except TypeError:
+        pass  # it has objects, or keys that are no strings or numbers
+    text = dump_unchecked(value)
+    objects = list(_classes.outermost(value))
+    _check_objects([each for each in objects if not _types.is_model(type(each))])  # `_plain` has checked the models
+    return text + marker if any(map(_classes.is_derived, objects)) else text
+
+
+def dump_unchecked(value: object) -> str:
+    """Like `dump`, for a value that was just read. Only its models are checked."""
+    try:
         return _encode(value)
     except TypeError:
-        pass  # the encoder knows only strings and numbers as keys, and no subclasses
-    text = _dump_by(_plain, value)
-    objects = list(_classes.outermost(value))
-    _check_classes([each for each in objects if not _types.is_model(type(each))])  # `_plain` has checked the models
-    return text + marker if any(map(_classes.is_derived, objects)) else text
+        pass  # the encoder knows only strings and numbers as keys
+    return _dump_by(_plain, value)
 
 
 def dump_message(value: object) -> str:
@@ -68,17 +77,24 @@ def dump_message(value: object) -> str:
     return dump(value, _STRICT_FROM_PYTHON)
 
 
-def dump_as(value: object, kind: Any) -> str:
-    """Like `dump`. It also raises `TypeError` if the JSON cannot be read as that type, or as the same classes."""
+def dump_as(value: object, kind: Any, *, is_sent: bool = False) -> str:
+    """Like `dump`. It also raises `TypeError` unless the value comes back equal when it is read as that type."""
     text = dump(value)
     if kind is not Any:
         try:
             reloaded = load(text, kind)
         except ValueError as error:
             raise TypeError(f"the value could not be read back as its type: {error}") from None
-        _classes.compare(value, reloaded, "the value")
-        _check_members(value, reloaded, text, kind)
+        _compare(value, reloaded, (text, kind), "the value", _SENT if is_sent else _STORED)
     return text
+
+
+def _compare(live: object, reloaded: object, read_from: tuple[str, Any], at: str, place: _equality.Place) -> list[Any]:
+    """Raises `TypeError` if a value has changed. Returns its objects that were read without a type."""
+    untyped = _classes.compare(live, reloaded, at)
+    _check_members(live, reloaded, *read_from)
+    _equality.compare(live, reloaded, at, place)
+    return untyped
 
 
 def _check_members(value: object, reloaded: object, text: str, kind: Any) -> None:
@@ -97,18 +113,20 @@ def _check_members(value: object, reloaded: object, text: str, kind: Any) -> Non
             raise TypeError(f"a {name} would be read as an earlier member of its union: declare {name} first")
 
 
-def _check_classes(objects: list[Any]) -> None:
-    """Raises `TypeError` if an object that is read as its own class would have a part of another class."""
-    for each in filter(_classes.holds_derived, objects):
+def _check_objects(objects: list[Any]) -> None:
+    """Raises `TypeError` if an object would come back changed when it is read as its own class."""
+    for each in objects:
+        kind, text = getattr(each, "__orig_class__", type(each)), dump_unchecked(each)
         try:
-            reloaded = load(dump_with(each, {}, ()), getattr(each, "__orig_class__", type(each)))
-        except (NameError, TypeError, ValueError):
-            continue  # no reader can use this class, so none loses a field by it
-        _compare_classes(each, reloaded)
+            reloaded = load(text, kind)
+        except Exception:
+            continue  # no reader can use this class, so none gets a changed value from it
+        if each != reloaded or dump_unchecked(reloaded) != text:  # most objects are equal, and this is faster
+            _check_objects(_compare(each, reloaded, (text, kind), type(each).__name__, _SENT))
 
 
 def _compare_classes(live: object, reloaded: object) -> None:
-    _check_classes(_classes.compare(live, reloaded, type(live).__name__))
+    _check_objects(_classes.compare(live, reloaded, type(live).__name__))
 
 
 def dump_with(value: object, unknown: UnknownFields, without: Collection[str]) -> str:
@@ -169,8 +187,8 @@ def _plain(value: object) -> object:
     raise TypeError(f"a {type(value).__name__} cannot be written in JSON: make it a dataclass, or plain data")
 
 
-def _plain_unless_derived(value: object) -> object:
-    if _classes.is_derived(value):
+def _plain_unless_object(value: object) -> object:
+    if _classes.is_record(value):
         raise TypeError
     return _plain(value)
 
@@ -188,7 +206,8 @@ def _encoder(plain: Callable[[object], object]) -> Callable[[object], str]:
 
 
 # `json.dumps` makes an encoder each time, and `json.loads` looks for white space. Both take longer than a short message.
-_encode = _encoder(_plain_unless_derived)
+_encode, _encode_data = _encoder(_plain), _encoder(_plain_unless_object)
+_STORED, _SENT = _equality.Place(dump_unchecked), _equality.Place(dump_unchecked, is_sent=True)
 _decode = json.JSONDecoder(parse_float=_numbers.parse).raw_decode
 _messages = json.JSONDecoder(parse_float=_numbers.parse, object_pairs_hook=_without_duplicates)
 
@@ -395,6 +414,7 @@ def _attributes(kind: Any) -> Callable[[], dict[str, _Reader]]:
 
 def _dataclass(annotation: Any) -> _Reader:
     kind, attributes = _types.origin(annotation), _attributes(annotation)
+    construct = functools.cache(lambda: _models.constructor(kind))
 
     def whole(plain: Any, at: str) -> Any:
         given, known, later = _of(dict, plain, at, kind.__name__), {}, []
@@ -409,7 +429,7 @@ def _dataclass(annotation: Any) -> _Reader:
         if len(given) > len(known) + len(later) and _reading.is_strict:
             _reject_unknown(kind, {name: value for name, value in given.items() if name not in readers}, at)
         try:
-            made = kind(**known)
+            made = construct()(**known)
         except TypeError as error:
             raise ValueError(f"{at}: {error}") from None
         for name, value in later:
