@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use genserver::cbor::{self, Form, Transcoder};
+use genserver::cbor::Transcoder;
 use genserver::signature::Signature;
 use genserver::{Cx, GenServer, HandleCast, Tagged, Wire};
 use groups::Groups;
@@ -16,6 +16,7 @@ use netkernel::BoxFuture;
 use serde::Serialize;
 use shards::Clock;
 use tokio::sync::oneshot;
+use values::cbor::{self, Form};
 
 use crate::client::DeclaredTag;
 use crate::client::address::DurableAddr;

@@ -7,6 +7,7 @@ use keyed::{Key, KeyError};
 use netkernel::{Executed, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use values::cbor::BYTES_HINT;
 
 use crate::version::Version;
 
@@ -52,7 +53,7 @@ pub enum Error {
         reason: String,
     },
     /// The message, or all that its turn wrote, is over the limit. Nothing changed.
-    #[error("nothing was stored: {bytes} bytes are over the limit of {max} for one turn")]
+    #[error("nothing was stored: {bytes} bytes are over the limit of {max} for one turn{BYTES_HINT}")]
     TooLarge {
         /// The size.
         bytes: usize,

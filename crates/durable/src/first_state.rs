@@ -4,11 +4,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use genserver::cbor::{self, Form, fingerprint};
 use serde::Serialize;
+use values::cbor::{self, Form, same_value};
+use values::stored::{Tree, defaults};
 
 use crate::collections::{in_state, owned};
-use crate::format::encoding::{Tree, defaults};
 use crate::sync::locked;
 
 pub(crate) struct FirstState<S> {
@@ -37,8 +37,10 @@ impl<S: Serialize> FirstState<S> {
         if parts.iter().any(|part| defaults::adds_time(part, &given)) {
             return (state, true);
         }
-        let first = fingerprint(&parts.concat());
-        let varies = (0..repetitions).any(|_| first != fingerprint(&encoded(&(self.begin)(key)).concat()));
+        let is_same = |again: Vec<Bytes>| {
+            again.len() == parts.len() && again.iter().zip(&parts).all(|(one, other)| same_value(one, other))
+        };
+        let varies = !(0..repetitions).all(|_| is_same(encoded(&(self.begin)(key))));
         self.is_random.fetch_or(varies, Ordering::Relaxed);
         if !varies {
             *locked(&self.constant) = parts;

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use genserver::cbor::Ignored;
 use genserver::{GenServer, JsonError, JsonFailure, JsonRequest, Resources, System, Tagged, Wire};
 use netkernel::BoxFuture;
 use serde::Serialize;
+use values::cbor::Ignored;
 
 pub(crate) use self::any::AnyKind;
 use self::any::{decode, decode_whole};
@@ -53,6 +53,7 @@ pub struct Kind<S: GenServer> {
 type Reader<S> = fn(&System, &Tagged) -> Result<(S, Ignored), String>;
 
 type OfState = dyn Fn(&dyn Any) -> bool + Send + Sync;
+type HashOfBody = dyn Fn(&[u8]) -> Option<u64> + Send + Sync;
 type CheckCast = dyn Fn(JsonRequest) -> BoxFuture<'static, Result<(), JsonFailure>> + Send + Sync;
 
 pub(crate) struct Options {
@@ -71,6 +72,8 @@ pub(crate) struct Options {
     /// By the tag of a message, whether a state lets it run before its commit.
     pub(crate) early: BTreeMap<&'static str, Box<OfState>>,
     pub(crate) shares_turns: bool,
+    /// By the tag of a message, the hash that recognises it under an idempotency key although its bytes differ.
+    pub(crate) meanings: BTreeMap<&'static str, Box<HashOfBody>>,
     /// In its state and the messages that it sends.
     pub(crate) trust: Trust,
     build: Option<String>,
@@ -120,6 +123,7 @@ impl<S: GenServer + Wire> Kind<S> {
                 has_receipts_per_life: false,
                 early: BTreeMap::new(),
                 shares_turns: false,
+                meanings: BTreeMap::new(),
                 trust: Trust::None,
                 build: None,
                 resources: Resources::default(),
@@ -282,6 +286,15 @@ impl<S: GenServer + Wire> Kind<S> {
     #[must_use]
     pub fn runs_early<M: Wire>(mut self, is_safe: fn(&S) -> bool) -> Self {
         self.options.early.insert(M::TAG, Box::new(move |state| state.downcast_ref().is_some_and(is_safe)));
+        self
+    }
+
+    /// Two such messages under one idempotency key are also the same if this hash is. It is stored, so it must never change.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn meaning_of<M: Wire>(mut self, hash: fn(&M) -> u64) -> Self {
+        let of_body = move |body: &[u8]| values::body::decode(body).ok().as_ref().map(hash);
+        self.options.meanings.insert(M::TAG, Box::new(of_body));
         self
     }
 

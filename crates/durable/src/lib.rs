@@ -96,12 +96,6 @@ pub use effects::{Committed, DurableCx};
 pub use error::{Error, SpawnError};
 pub use format::backup::Contents;
 #[doc(hidden)]
-pub use format::encoding::forms::{replace as replace_value, write as write_value};
-#[doc(hidden)]
-pub use format::encoding::sorting::stored_key;
-pub use format::encoding::sorting::{ByNumber, ByTime, Descending};
-pub use format::encoding::{Value, ValueError};
-#[doc(hidden)]
 pub use format::wire::Answered;
 pub use genserver;
 #[doc(hidden)]
@@ -124,6 +118,12 @@ pub use shards::{
 pub use status::{Collection, Counts, DueItem, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::Store;
 pub use streams::{Batch, Stream, WhenFull};
+#[doc(hidden)]
+pub use values::keys::sorting::stored_key;
+pub use values::keys::sorting::{ByNumber, ByTime, Descending};
+#[doc(hidden)]
+pub use values::stored::forms::{replace as replace_value, write as write_value};
+pub use values::stored::{Value, ValueError};
 pub use version::Version;
 
 /// `#[server]` and `#[derive(Wire)]`, for a program that depends on this crate and not on `clusterluck`.

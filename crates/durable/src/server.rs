@@ -7,12 +7,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use genserver::__private::SkippedData;
-use genserver::cbor::{self, Form, Transcoder};
+use genserver::cbor::Transcoder;
 use genserver::signature::{SignReply, Signature, Signatures};
 use genserver::{
     Callers, Exit, GenServer, JsonError, JsonFailure, JsonRequest, Outcome, Pid, Stepped, SteppedReply,
     System, Tagged, Wire,
 };
+use values::cbor::{self, Form};
+use values::stored;
 
 use crate::collections::{Handle, Source, StateKeys, in_state};
 use crate::effects::Effects;
@@ -152,7 +154,7 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
                     let encoded = cbor::encode_as(state, Form::Readable).ok()?;
                     let outline = cbor::outline_of::<S>(&encoded)?;
                     let is_larger = outline.shows_skipped_field(declared == SkippedData::Unknown);
-                    Some(is_larger || state.__differs_from(&encoding::decode(&encoded).ok()?))
+                    Some(is_larger || state.__differs_from(&stored::decode(&encoded).ok()?))
                 };
                 contain(|| system.scope(|| in_state(None, true, skips).0)).ok().flatten().unwrap_or(true)
             }
@@ -170,7 +172,7 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         form: Option<Form>,
     ) -> Result<(Tagged, Vec<Handle>), Error> {
         let (state, _) = self.parts().expect("no turn is running");
-        let encode = || encoding::encode_as(state, form.unwrap_or_default());
+        let encode = || stored::encode_as(state, form.unwrap_or_default());
         let (encoded, handles) = contain(|| in_state(Some(source), form.is_some(), encode))?;
         let named = encoded.map_err(Error::rolled_back)?;
         if form.is_some() {
@@ -179,7 +181,7 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         // The first encoding has found its collections, and has checked its depth.
         let body =
             contain(|| in_state(None, false, || system.encode_call(state)).0)?.map_err(Error::rolled_back)?;
-        if cbor::in_body(&body).is_some() {
+        if values::body::in_body(&body).is_some() {
             return Err(Error::rolled_back(format_args!(
                 "the state `{}` needs field names, and so version 2 of the store",
                 S::TAG
@@ -195,7 +197,7 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
 
     fn check_variants(&mut self, system: &System, body: &[u8]) -> Result<(), String> {
         let (state, _) = self.parts().expect("no turn is running");
-        let check = || system.scope(|| cbor::check_variants_of::<S>(state, body));
+        let check = || system.scope(|| cbor::check_variants_with::<S>(state, body, S::__differs_from));
         let checked = contain(|| in_state(None, true, check).0).map_err(|_| "decoding it panicked")?;
         checked.map_err(|error| error.to_string())
     }

@@ -92,6 +92,8 @@ impl Service {
     /// [`OpenError`]
     pub async fn open(&self, settings: Settings) -> Result<Store, OpenError> {
         let Owner { node, leaders, host } = &*self.0;
+        values::assumptions::verify()
+            .map_err(|changed| OpenError::Dependency { reason: changed.to_string() })?;
         host.open(settings, Arc::clone(leaders) as _).await?;
         Ok(Store::new(Arc::clone(node), Arc::clone(leaders), Host::clone(host)))
     }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use netcore::{Incarnation, NodeId, Refusal};
+use values::signature::read::{self, Role};
 
 use crate::address::Addr;
 use crate::error::CastFailure;
@@ -15,7 +16,6 @@ use crate::remote::held::Held;
 use crate::remote::monitors::ServerKey;
 use crate::remote::refusal;
 use crate::server::GenServer;
-use crate::signature::read::{self, Role};
 use crate::system::System;
 
 /// A cast that is encoded once, for any number of servers, of any types. Each must have a [route](crate::Routes::cast)

@@ -11,10 +11,10 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use netcore::Incarnation;
 use serde::{Deserialize, Serialize};
+use values::varint;
 
 use crate::pid::Pid;
 use crate::remote::held::Held;
-use crate::remote::plain;
 
 /// The servers that wait for a call, oldest first. A layer with calls of its own sends them along, so that it detects cycles too.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,25 +125,25 @@ fn read(mut bytes: &[u8]) -> impl Iterator<Item = Link<'_>> {
 impl<'a> Link<'a> {
     /// Writes a server as its [`Pid`] would be written.
     pub(crate) fn write(pid: &Pid, body: &mut Vec<u8>) {
-        plain::put_bytes(body, pid.node().as_str().as_bytes());
-        plain::put_number(body, pid.incarnation().0);
-        plain::put_number(body, pid.number());
+        varint::put_bytes(body, pid.node().as_str().as_bytes());
+        varint::put_number(body, pid.incarnation().0);
+        varint::put_number(body, pid.number());
         match pid.name() {
             None => body.push(0),
             Some(name) => {
                 body.push(1);
-                plain::put_bytes(body, name.as_str().as_bytes());
+                varint::put_bytes(body, name.as_str().as_bytes());
             }
         }
     }
 
     /// The next link.
     pub(crate) fn take(bytes: &mut &'a [u8]) -> Option<Self> {
-        let node = plain::take_bytes(bytes)?;
-        let (incarnation, number) = (plain::take_number(bytes)?, plain::take_number(bytes)?);
-        let name = match plain::take_byte(bytes)? {
+        let node = varint::take_bytes(bytes)?;
+        let (incarnation, number) = (varint::take_number(bytes)?, varint::take_number(bytes)?);
+        let name = match varint::take_byte(bytes)? {
             0 => None,
-            1 => Some(plain::take_bytes(bytes)?),
+            1 => Some(varint::take_bytes(bytes)?),
             _ => return None,
         };
         Some(Self { node, incarnation, number, name })

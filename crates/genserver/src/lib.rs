@@ -309,7 +309,6 @@ mod lock;
 #[cfg(feature = "macros")]
 pub mod macros;
 mod mailbox;
-mod memo;
 mod message;
 pub mod methods;
 mod monitor;

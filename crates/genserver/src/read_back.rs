@@ -4,10 +4,10 @@ use std::fmt;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::body::{self, Purpose};
+use values::cbor::{Differ, Error};
+use values::signature::OfType;
 
-use crate::cbor::{Differ, Error};
-use crate::remote::value::{self, Purpose};
-use crate::signature::{self, OfType};
 use crate::system::System;
 
 /// Lets a server decode its own reply, to find out whether that needs field names. See [`Request::read_back`](crate::Request::read_back).
@@ -24,9 +24,9 @@ impl<R: Serialize + DeserializeOwned + 'static> Default for ReadBack<R> {
         Self {
             differ: |_, _| false,
             append: |body, reply, differ, system| {
-                value::append(body, reply, differ, Purpose::Send, Some(system))
+                body::append(body, reply, differ, Purpose::Send, Some(system))
             },
-            signature: signature::of_type::<R>,
+            signature: values::signature::of_type::<R>,
         }
     }
 }

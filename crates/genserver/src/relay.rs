@@ -8,6 +8,9 @@ use netcore::{NodeId, Refusal, Responder, ServerName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
+use values::body::Purpose;
+use values::signature::OfType;
+use values::signature::read::Unread;
 
 use crate::address::{Destination, Limit, LocalAddr, Server, reader};
 use crate::cbor;
@@ -19,11 +22,9 @@ use crate::process::{AnyProcess, CAST, Encoded};
 use crate::remote::body::{self, Target};
 use crate::remote::held::Held;
 use crate::remote::refusal;
-use crate::remote::value::Purpose;
 use crate::scope;
 use crate::server::GenServer;
-use crate::signature::read::Unread;
-use crate::signature::{self, OfType};
+use crate::signature;
 use crate::system::System;
 use crate::trace::{self, Trace};
 
@@ -185,7 +186,7 @@ impl<R> Prepared<R> {
 }
 
 fn reply_type<M: Request<Reply: DeserializeOwned>>() -> OfType {
-    signature::of_type::<M::Reply>
+    values::signature::of_type::<M::Reply>
 }
 
 impl Prepared<()> {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use netcore::Responder;
 use serde::Serialize;
+use values::signature::read::{self, Unread};
 
 pub(crate) use self::letters::ReplyForm;
 use self::letters::{call, call_letter, cast, cast_letter, casts};
@@ -23,7 +24,6 @@ use crate::process::Process;
 use crate::remote::body;
 use crate::remote::held::Held;
 use crate::server::{GenServer, HandleCall, HandleCast};
-use crate::signature::read::{self, Unread};
 use crate::signature::{self, Signature};
 use crate::system::System;
 
@@ -103,7 +103,7 @@ struct CallRoutes<S: GenServer> {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReplyType {
     pub(crate) is_result: bool,
-    pub(crate) signature: signature::OfType,
+    pub(crate) signature: values::signature::OfType,
 }
 
 /// For a cast alone, and for several that came together.

@@ -110,7 +110,7 @@ impl SteppedReply {
         if self.signature.is_empty() || *(self.reply_type.signature)() == *expected.as_bytes() {
             return Ok(());
         }
-        signature::reply::check_value(body, self.signature.as_bytes(), expected.as_bytes())
+        values::signature::reply::check_value(body, self.signature.as_bytes(), expected.as_bytes())
     }
 
     /// Whether the handler's reply has the type `Result`.
@@ -130,7 +130,7 @@ impl Future for SteppedReply {
             netcore::CallError::Refused(refusal) => refusal::error(refusal, &self.node, ""),
             _ => CallError::Timeout { stage: Stage::Handling },
         })?;
-        let (signature, body) = signature::reply::unframe(reply);
+        let (signature, body) = values::signature::reply::unframe(reply);
         self.signature = signature;
         Poll::Ready(Ok(body))
     }

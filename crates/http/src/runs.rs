@@ -6,13 +6,13 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::response::sse::Event;
 use durable::{Caller, Value};
-use genserver::cbor::exact_json::{self, Narrowing};
-use genserver::cbor::unknown_field;
 use genserver::schema::SchemaOf;
 use netkernel::host;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use values::json::exact::{self, Narrowing};
+use values::json::unknown_field;
 use workflow::names::{Flow, Signal, View};
 use workflow::{Command, Error, Payload, Progress, Run, Status, Updates, Workflows};
 
@@ -131,7 +131,7 @@ impl Api {
 pub(crate) fn checked<T: Serialize + DeserializeOwned>(text: &str) -> Result<Value, Problem> {
     serde_json::from_str::<T>(text).map_err(Problem::invalid_value)?;
     let rewrite = |text: &str| serde_json::to_string(&serde_json::from_str::<T>(text).ok()?).ok();
-    exact_json::check(text, Narrowing::Rejected, &rewrite).map_err(Problem::invalid_value)?;
+    exact::check(text, Narrowing::Rejected, &rewrite).map_err(Problem::invalid_value)?;
     if let Some(field) = unknown_field(text, &rewrite) {
         return Err(Problem::invalid_value(format_args!("unknown field `{field}`")));
     }

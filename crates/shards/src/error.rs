@@ -130,4 +130,10 @@ pub enum OpenError {
         /// The format of the files.
         format: u32,
     },
+    /// This build has a version of a dependency with which it would store values differently.
+    #[error("{reason}")]
+    Dependency {
+        /// The dependency, and what has changed.
+        reason: String,
+    },
 }

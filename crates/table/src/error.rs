@@ -51,6 +51,9 @@ pub enum OpenError {
     /// The node is shutting down.
     #[error("this node is shutting down")]
     ShuttingDown,
+    /// This build has a version of a dependency with which it would store values differently.
+    #[error(transparent)]
+    Dependency(#[from] values::assumptions::Changed),
 }
 
 /// Why an operation on a table has failed. [`executed`](Self::executed) says whether it may have changed anything.

@@ -53,6 +53,7 @@ impl<T: Wire> Open<T> {
     ///
     /// If it is dropped before it completes, the table is still opened.
     pub async fn open(self) -> Result<Table<T>, OpenError> {
+        values::assumptions::verify()?;
         if !is_name(&self.name) {
             return Err(OpenError::Name { name: self.name });
         }

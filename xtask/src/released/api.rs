@@ -3,7 +3,8 @@
 //! The tool does not follow a re-export into another crate. The first releases have the operator's protocol in the umbrella, which
 //! now re-exports it from `control`. So their umbrella is split in two for the comparison, each half with its own exports. The items
 //! that `durable` now re-exports from `shards`, and the umbrella from `layers`, `gossip`, `genserver` and `sim`, are left out.
-//! Only the released programs check them. `netkernel` is split by [`super::netcore`].
+//! Only the released programs check them. The items that are now in `values` are left out too, and `released_paths.rs` in the
+//! tests of `durable` names them. `netkernel` is split by [`super::netcore`].
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -104,6 +105,11 @@ fn split_tree(root: &Path, release: Release) -> Result<PathBuf> {
     // The copies get new timestamps. The first releases share a version number, so nothing else makes cargo build each of them.
     cargo::run(Command::new("cp").arg("-R").arg(release.tree(root)?).arg(&tree))?;
     super::netcore::split_off(root, &tree)?;
+    if !tree.join("crates/values").exists() {
+        for (file, items) in IN_VALUES.iter().filter(|(file, _)| tree.join(file).exists()) {
+            edit(&tree.join(file), |text| hiding(text, |line| items.iter().any(|item| line.contains(item))))?;
+        }
+    }
     for file in IN_LOWER_CRATES.map(|file| umbrella.join(file)).iter().filter(|file| file.exists()) {
         edit(file, |text| hiding(text, |_| true))?;
     }
@@ -163,6 +169,12 @@ const IN_LAYERS: [&str; 2] = ["OpenLocks", "RegisterError"];
 const IN_LOWER_CRATES: [&str; 2] = ["src/address.rs", "src/sim/transactions/serializable.rs"];
 /// The files of a released umbrella that may define `NotJoined`, which now comes from `gossip`.
 const IN_GOSSIP: [&str; 2] = ["src/seeds.rs", "src/start_error.rs"];
+/// By file, the definitions and exports of a release that now come from `values`.
+const IN_VALUES: [(&str, &[&str]); 3] = [
+    ("crates/genserver/src/cbor/mod.rs", &["pub use ", "enum Form", "struct Error", "struct Ignored"]),
+    ("crates/genserver/src/signature/mod.rs", &["struct Signature(", "struct Mismatch"]),
+    ("crates/durable/src/lib.rs", &["ValueError", "ByNumber"]),
+];
 /// The items of 0.1.2's `durable` that now come from `shards`.
 const IN_SHARDS: [&str; 10] = [
     "pub enum OpenError",

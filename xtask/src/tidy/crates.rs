@@ -29,7 +29,11 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("clusterluck-sim", &["clusterluck-storage", "clusterluck-netcore", "clusterluck-netkernel"]),
     ("clusterluck-consensus", &["clusterluck-netkernel"]),
-    ("clusterluck-genserver", &["clusterluck-macros", "clusterluck-netcore", "clusterluck-netkernel"]),
+    ("clusterluck-values", &["clusterluck-netcore"]),
+    (
+        "clusterluck-genserver",
+        &["clusterluck-macros", "clusterluck-values", "clusterluck-netcore", "clusterluck-netkernel"],
+    ),
     (
         "clusterluck-control",
         &[
@@ -52,6 +56,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "clusterluck-durable",
         &[
+            "clusterluck-values",
             "clusterluck-macros",
             "clusterluck-netkernel",
             "clusterluck-genserver",
@@ -60,14 +65,23 @@ const LAYERS: &[(&str, &[&str])] = &[
             "clusterluck-shards",
         ],
     ),
-    ("clusterluck-workflow", &["clusterluck-netkernel", "clusterluck-genserver", "clusterluck-durable"]),
+    (
+        "clusterluck-workflow",
+        &["clusterluck-values", "clusterluck-netkernel", "clusterluck-genserver", "clusterluck-durable"],
+    ),
     (
         "clusterluck-worker",
         &["clusterluck-netkernel", "clusterluck-genserver", "clusterluck-durable", "clusterluck-workflow"],
     ),
     (
         "clusterluck-http",
-        &["clusterluck-netkernel", "clusterluck-genserver", "clusterluck-durable", "clusterluck-workflow"],
+        &[
+            "clusterluck-values",
+            "clusterluck-netkernel",
+            "clusterluck-genserver",
+            "clusterluck-durable",
+            "clusterluck-workflow",
+        ],
     ),
     ("clusterluck-groups", &["clusterluck-netkernel", "clusterluck-genserver"]),
     (
@@ -77,6 +91,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "clusterluck-layers",
         &[
+            "clusterluck-values",
             "clusterluck-hashring",
             "clusterluck-storage",
             "clusterluck-netkernel",
@@ -94,6 +109,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "clusterluck-table",
         &[
+            "clusterluck-values",
             "clusterluck-vclock",
             "clusterluck-storage",
             "clusterluck-netkernel",

@@ -13,6 +13,7 @@ use keyed::Key;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use shards::StoreInfo;
+use values::stored;
 
 use crate::client::Target;
 use crate::client::call::{Decode, DurableCall};
@@ -21,7 +22,6 @@ use crate::client::query::Query;
 use crate::client::scan::{Keys, Scan};
 use crate::client::{Client, DeclaredTag};
 use crate::error::Error;
-use crate::format::encoding;
 use crate::format::refusals::Refusals;
 use crate::format::wire::{Delete, Details, Discard, Operation, Retried, Table};
 use crate::status::{Inspected, Pending};
@@ -306,7 +306,7 @@ impl<S> DurableAddr<S> {
 /// A cast is stored, so its depth is checked.
 fn encode<M: Wire>(system: &System, message: &M, is_cast: bool) -> Result<(Tagged, Signature), String> {
     if is_cast {
-        encoding::encode(message)?;
+        stored::encode(message)?;
     }
     let (body, signature) = system
         .encode_call_signed(message)

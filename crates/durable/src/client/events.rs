@@ -10,6 +10,7 @@ use genserver::System;
 use serde::de::DeserializeOwned;
 use shards::{KeyHash, Route, ShardId, ShardMap, encode};
 use tokio::task::JoinSet;
+use values::stored;
 
 use crate::client::{Client, POLL_TIMEOUT};
 use crate::error::Error;
@@ -248,7 +249,7 @@ impl Event<Bytes> {
 
     pub(crate) fn decode<E: DeserializeOwned>(&self, system: &System) -> Result<Event<E>, String> {
         let unreadable = |reason| format!("an event of `{}` cannot be read: {reason}", self.key);
-        let value = system.scope(|| encoding::decode_exact(&self.value)).map_err(unreadable)?;
+        let value = system.scope(|| stored::decode_exact(&self.value)).map_err(unreadable)?;
         Ok(Event { id: self.id.clone(), key: self.key.clone(), value })
     }
 }

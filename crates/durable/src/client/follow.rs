@@ -9,6 +9,7 @@ use bytes::Bytes;
 use keyed::Key;
 use serde::de::DeserializeOwned;
 use shards::encode;
+use values::stored;
 
 use crate::client::{Client, POLL_TIMEOUT};
 use crate::error::Error;
@@ -70,7 +71,7 @@ impl<T: DeserializeOwned> Follower<T> {
         loop {
             if let Some(value) = self.values.pop_front() {
                 let (number, entry) =
-                    (self.position.number, self.client.system.scope(|| encoding::decode_exact(&value)));
+                    (self.position.number, self.client.system.scope(|| stored::decode_exact(&value)));
                 self.position.number = number.saturating_add(1);
                 return Ok((number, entry.map_err(|_| encoding::unreadable::<T>())?));
             }

@@ -12,13 +12,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shards::rows::{Page, Span};
 use shards::{KeyHash, ShardMap};
+use values::keys::{self, KeyModel, KeyTraits, KeyType, Order};
+use values::stored;
 
 use super::merge::Merge;
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::cursor;
-use crate::format::encoding::key_type::KeyType;
-use crate::format::encoding::keys::{self, KeyModel, KeyTraits, Order, Scan, Selection, Step};
+use crate::format::encoding::ranges::{Scan, Selection, Step};
 use crate::format::encoding::{self, ordered};
 use crate::format::wire::{Operation, Table};
 
@@ -209,14 +210,10 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     fn decode(&self, key: &[u8], value: &[u8]) -> Result<(K, V), Error> {
         let decode = || {
             let (key, name) = ordered::decode(key)?;
-            let name = encoding::Tree::Text(String::from_utf8_lossy(name).into_owned());
+            let name = stored::Tree::Text(String::from_utf8_lossy(name).into_owned());
             Ok((
                 key,
-                if value.is_empty() {
-                    encoding::decode(&name.encode())
-                } else {
-                    encoding::decode_exact(value)
-                }?,
+                if value.is_empty() { stored::decode(&name.encode()) } else { stored::decode_exact(value) }?,
             ))
         };
         self.client.system.scope(decode).map_err(|_: String| encoding::unreadable::<(K, V)>())
@@ -322,7 +319,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
         let Self { client, key_type, last, .. } = self;
         let check = |example: &[u8]| match table {
             Table::Index { kind, name } => client.system.scope(|| {
-                if !key_type.bounds_fit(range, example) {
+                if !key_type.bounds_fit([&range.from, &range.until], example) {
                     return Err(Error::IndexIncomplete { kind: kind.clone(), index: name.clone() });
                 }
                 if last.as_ref().is_some_and(|last| !key_type.cursor_fits(last, example)) {
@@ -332,7 +329,11 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
                 }
                 Ok(())
             }),
-            Table::Collection { .. } if client.system.scope(|| key_type.bounds_fit(range, example)) => Ok(()),
+            Table::Collection { .. }
+                if client.system.scope(|| key_type.bounds_fit([&range.from, &range.until], example)) =>
+            {
+                Ok(())
+            }
             Table::Collection { .. } => Err(Error::invalid(keys::misfit::<K>())),
         };
         self.shards.fetch_checked(client, page, client.deadline(self.timeout), check).await

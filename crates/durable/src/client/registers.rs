@@ -7,10 +7,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use genserver::cbor::outline::Outline;
-use genserver::cbor::{self, Form};
 use genserver::{System, Tagged, Wire};
 use tokio::time::Instant;
+use values::cbor::outline::Outline;
+use values::cbor::{self, Form};
+use values::stored::{Place, decode, defaults, forms, untyped_fields};
 
 use super::watch::Watch;
 use crate::client::Client;
@@ -18,9 +19,6 @@ use crate::client::address::{Durable, DurableAddr};
 use crate::client::call::DurableCall;
 use crate::client::scan::Scan;
 use crate::error::Error;
-use crate::format::encoding::identity::Place;
-use crate::format::encoding::outlined::untyped_fields;
-use crate::format::encoding::{decode, defaults, forms};
 use crate::format::refusals::Refusals;
 use crate::format::registers::{Get, KIND_PREFIX, Keep, Put, Register};
 use crate::format::rows::Expiring;

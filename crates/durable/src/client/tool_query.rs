@@ -5,11 +5,12 @@ use std::ops::Bound;
 
 use serde::de::DeserializeOwned;
 use shards::rows::Span;
+use values::keys::tool_keys::{self, Role};
+use values::stored::Value;
 
 use super::query::Query;
 use crate::error::Error;
-use crate::format::encoding::tool_keys::{self, Role};
-use crate::format::encoding::{Value, ordered};
+use crate::format::encoding::ordered;
 
 /// Which rows a tool wants. The keys are in JSON.
 #[derive(Debug, Clone)]

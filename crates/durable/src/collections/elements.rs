@@ -3,14 +3,13 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use genserver::cbor::{Form, Ignored};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::cbor::{Form, Ignored};
+use values::stored::{self, Place, Tree, defaults, forms};
 
 use super::handle::Handle;
-use crate::format::encoding::identity::Place;
 use crate::format::encoding::trust::Trust;
-use crate::format::encoding::{self, Tree, defaults, forms};
 
 /// Runs a server's code. Its collections write no newer form than this, even those that are not in its state yet.
 pub(crate) fn with_form<T>(newest: Form, code: impl FnOnce() -> T) -> T {
@@ -50,7 +49,7 @@ pub(super) fn replace<T: Serialize + DeserializeOwned>(
 
 /// Decodes an element that leaves its collection, and so needs no [`settle`].
 pub(super) fn decode<T: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<T, String> {
-    let (value, ignored) = encoding::decode_noting(stored)?;
+    let (value, ignored) = stored::decode_noting(stored)?;
     ignored.check_numbers(&value).map_err(|error| error.to_string())?;
     Ok(value)
 }
@@ -83,8 +82,8 @@ pub(super) fn settle<T: Serialize + DeserializeOwned>(
         return handle.reject(&rounded.to_string());
     }
     let adds = || {
-        let read = encoding::encode_as(value, ignored.form).ok().filter(|read| read.len() != stored.len())?;
-        Some(encoding::decode::<Tree>(&read).ok()?.adds_to(&encoding::decode(stored).ok()?))
+        let read = stored::encode_as(value, ignored.form).ok().filter(|read| read.len() != stored.len())?;
+        Some(stored::decode::<Tree>(&read).ok()?.adds_to(&stored::decode(stored).ok()?))
     };
     let is_unsettled = match how {
         Read::Alone => adds() == Some(true),

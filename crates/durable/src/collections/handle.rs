@@ -6,18 +6,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
-use genserver::cbor::Ignored;
 use keyed::Key;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use shards::Unread;
 use shards::rows::Span;
+use values::cbor::Ignored;
+use values::keys::Class;
+use values::stored;
 
 use super::elements;
 use super::gaps::Gaps;
 use crate::error::Error;
-use crate::format::encoding::keys::Class;
 use crate::format::encoding::{self, ordered};
 use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Page};
@@ -47,7 +48,7 @@ pub(super) struct Core {
     error: Option<String>,
 }
 
-/// A [`check`](encoding::keys::check) of some type.
+/// A [`check`](values::keys::check) of some type.
 pub(super) type CheckKey = fn(&[u8]) -> Result<(), String>;
 
 pub(super) enum Owner {
@@ -169,7 +170,7 @@ impl Handle {
 
     /// Decodes a row, or ends the turn.
     pub(super) async fn decode<T: DeserializeOwned>(&self, value: &[u8]) -> (T, Ignored) {
-        let reason = match encoding::decode_noting(value) {
+        let reason = match stored::decode_noting(value) {
             Ok(value) => return value,
             Err(reason) => reason,
         };

@@ -6,11 +6,11 @@ use std::ops::{Range, RangeBounds};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use values::keys::Order;
 
 use super::elements;
 use super::handle::Handle;
 use super::range::Rows;
-use crate::format::encoding::keys::Order;
 use crate::format::encoding::ordered;
 use crate::format::encoding::trust::Trust;
 use crate::format::rows::collections::Header;

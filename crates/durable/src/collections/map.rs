@@ -9,13 +9,13 @@ use std::ops::RangeBounds;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use values::keys::{self, KeyModel, Order};
+use values::stored::Place;
 
 use super::elements;
 use super::handle::Handle;
 use super::range::Rows;
 use super::state_keys::order_in_turn;
-use crate::format::encoding::identity::Place;
-use crate::format::encoding::keys::{self, KeyModel, Order};
 use crate::format::encoding::ordered;
 use crate::format::encoding::trust::Trust;
 use crate::format::rows::collections::Header;

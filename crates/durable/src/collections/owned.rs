@@ -3,11 +3,12 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-use genserver::cbor::Form;
+use values::cbor::Form;
+use values::stored::Tree;
 
 use super::handle::{Handle, Owner, Source};
 use crate::error::Error;
-use crate::format::encoding::{Tree, ordered};
+use crate::format::encoding::ordered;
 use crate::format::rows::collections::{Header, elements, garbage};
 use crate::format::rows::{self, Write};
 

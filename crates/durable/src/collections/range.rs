@@ -7,12 +7,14 @@ use std::ops::RangeBounds;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::keys::{self, Class, KeyModel, Order};
+use values::stored;
 
 use super::elements::{self, Settle};
 use super::handle::{CheckKey, Handle, PAGE_ROWS_MAX};
 use crate::error::Error;
-use crate::format::encoding::keys::{self, Class, KeyModel, Order, Scan, Selection, Step};
-use crate::format::encoding::{self, ordered};
+use crate::format::encoding::ordered;
+use crate::format::encoding::ranges::{Scan, Selection, Step};
 
 /// A range of a [`Map`](crate::Map) or a [`Log`](crate::Log), in ascending order. It is read in pages.
 #[must_use = "nothing is read until `next` or `take` is awaited"]
@@ -135,15 +137,14 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Rows<'_, K, V> {
         {
             return self.handle.refuse_keys(reason).await;
         }
-        let reason = match ordered::decode(&key)
-            .and_then(|(typed, _)| Ok((typed, encoding::decode_noting(&value)?)))
-        {
-            Ok((typed, (read, ignored))) => {
-                (self.settle)(self.handle, (&key, &value), &read, &ignored, elements::Read::InRange);
-                return Some((typed, read));
-            }
-            Err(reason) => reason,
-        };
+        let reason =
+            match ordered::decode(&key).and_then(|(typed, _)| Ok((typed, stored::decode_noting(&value)?))) {
+                Ok((typed, (read, ignored))) => {
+                    (self.settle)(self.handle, (&key, &value), &read, &ignored, elements::Read::InRange);
+                    return Some((typed, read));
+                }
+                Err(reason) => reason,
+            };
         self.handle.unreadable::<(K, V), _>(&reason).await
     }
 }

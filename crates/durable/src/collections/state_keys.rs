@@ -6,10 +6,9 @@ use genserver::__private::{AnyKeys, KeySearch, OrderedKeys};
 use genserver::Wire;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::keys::{Class, KeyModel, KeyTraits, KeyType, Order};
 
 use super::Map;
-use crate::format::encoding::key_type::KeyType;
-use crate::format::encoding::keys::{Class, KeyModel, KeyTraits, Order};
 
 /// The keys of the maps that `#[derive(Wire)]` sees in one type of state.
 #[derive(Clone, Copy)]

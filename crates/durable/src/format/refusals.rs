@@ -1,12 +1,11 @@
 //! How a leader, which sees only encoded replies, recognises a handler's `Err`.
 
-use std::fmt;
-
 use bytes::Bytes;
 use genserver::JsonFailure;
-use genserver::cbor::{self, Form};
-use serde::de::{self, DeserializeOwned, Deserializer, IgnoredAny, Visitor};
-use serde::{Deserialize, Serialize, forward_to_deserialize_any};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
+use values::cbor::Form;
+use values::signature::is_result;
 
 use super::wire::TURN_BYTES_MAX;
 use crate::error::Error;
@@ -22,9 +21,8 @@ pub(crate) enum Refusals {
 }
 
 impl Refusals {
-    /// Asks serde what the type is, because a trait cannot tell a `Result` from all other types.
     pub(crate) fn of<R: DeserializeOwned>() -> Self {
-        R::deserialize(Probe).err().map_or(Self::None, |Probed(refusals)| refusals)
+        if is_result::<R>() { Self::Result } else { Self::None }
     }
 
     /// Whether the reply of a plain call refuses. The error is for a `Result` that cannot be sent, because it may be an `Err`.
@@ -48,7 +46,7 @@ impl Refusals {
         let reply = super::signed::bare(reply);
         match self {
             Self::None => false,
-            Self::Result => match cbor::in_body(reply) {
+            Self::Result => match values::body::in_body(reply) {
                 Some(named) => named[Form::Readable.mark().len()..].starts_with(NAMED_ERR),
                 None => reply.first() == Some(&1),
             },
@@ -65,48 +63,6 @@ impl Refusals {
 
 /// A map of one entry, and its key.
 const NAMED_ERR: &[u8] = b"\xA1\x63Err";
-
-struct Probe;
-
-#[derive(Debug, thiserror::Error)]
-#[error("the type was only probed")]
-struct Probed(Refusals);
-
-impl de::Error for Probed {
-    fn custom<T: fmt::Display>(_: T) -> Self {
-        Self(Refusals::None)
-    }
-}
-
-impl<'de> Deserializer<'de> for Probe {
-    type Error = Probed;
-
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Probed> {
-        Err(Probed(Refusals::None))
-    }
-
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        name: &str,
-        variants: &[&str],
-        _: V,
-    ) -> Result<V::Value, Probed> {
-        Err(Probed(if name == "Result" && variants == ["Ok", "Err"] {
-            Refusals::Result
-        } else {
-            Refusals::None
-        }))
-    }
-
-    fn is_human_readable(&self) -> bool {
-        false
-    }
-
-    forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct
-        newtype_struct seq tuple tuple_struct map struct identifier ignored_any
-    }
-}
 
 #[cfg(test)]
 mod tests {

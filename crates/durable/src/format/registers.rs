@@ -3,17 +3,18 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use genserver::cbor::outline::Outline;
-use genserver::cbor::{self, Form};
 use genserver::signature::Signature;
 use genserver::{Request, System, Tagged, Wire};
 use keyed::Key;
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use shards::encode;
+use values::cbor::outline::Outline;
+use values::cbor::{self, Form};
+use values::stored::{self, Tree, forms};
 
+use super::encoding;
 use super::encoding::layout::Layout;
-use super::encoding::{self, Tree, forms};
 use super::wire::{Message, TURN_BYTES_MAX, tagged, untagged};
 use crate::build_id::build_of_type;
 use crate::error::Error;
@@ -39,7 +40,10 @@ pub(crate) struct Names(Bytes);
 impl Names {
     /// `encoded` is the value as it travels.
     fn of<T: Wire>(system: &System, value: &T, encoded: &Tagged) -> Self {
-        if is_fixed::<T>() || cbor::in_body(&encoded.body).is_some() || encoded.body.len() > NAMED_BYTES_MAX {
+        if is_fixed::<T>()
+            || values::body::in_body(&encoded.body).is_some()
+            || encoded.body.len() > NAMED_BYTES_MAX
+        {
             return Self::default();
         }
         let names = system.scope(|| forms::write(value, Form::Readable)).ok();
@@ -47,7 +51,7 @@ impl Names {
     }
 
     fn or_body<'a>(&'a self, value: &'a Tagged) -> Option<&'a [u8]> {
-        cbor::in_body(&value.body)
+        values::body::in_body(&value.body)
             .or(Some(&self.0[..]).filter(|names| !names.is_empty() && self.layout().is_none()))
     }
 
@@ -115,7 +119,7 @@ impl Register {
     /// Its value without its type. Without field names that is a list of bytes.
     pub(crate) fn tree(&self) -> Option<Tree> {
         let body = &self.value.as_ref()?.body;
-        let named = encoding::decode(cbor::in_body(body).unwrap_or(&self.names.0));
+        let named = stored::decode(values::body::in_body(body).unwrap_or(&self.names.0));
         Some(named.unwrap_or_else(|_| Tree::Bytes(body.to_vec())))
     }
 }
@@ -160,7 +164,7 @@ pub(crate) enum Keep {
     OrAsk(Outline),
     /// The writer has merged the new value with this version. `None` if that has no unknown field.
     Merged(Version, Option<Bytes>),
-    /// The value is a text of JSON. The register finds them by these [`Classes`](encoding::unknown::classes::Classes).
+    /// The value is a text of JSON. The register finds them by these [`Classes`](values::stored::unknown::classes::Classes).
     ByClasses(String),
 }
 
@@ -183,7 +187,7 @@ impl Put {
         let outline = system.scope(|| match put.named() {
             _ if is_fixed::<T>() => None,
             Some(named) => cbor::outline_of::<T>(named),
-            None => cbor::outline_of::<T>(&encoding::encode(value).ok()?),
+            None => cbor::outline_of::<T>(&stored::encode(value).ok()?),
         });
         Ok((put, outline))
     }
@@ -215,7 +219,7 @@ impl Put {
     /// Replaces what [`named`](Self::named) returns. The postcard beside it stays that of the writer's type.
     pub(crate) fn set_named(&mut self, named: Bytes) {
         let Some(value) = &mut self.value else { return };
-        match cbor::in_body(&value.body) {
+        match values::body::in_body(&value.body) {
             Some(old) => {
                 let mark = &value.body[..value.body.len() - old.len() + Form::Readable.mark().len()];
                 value.body = [mark, &named[Form::of(&named).mark().len()..]].concat().into();

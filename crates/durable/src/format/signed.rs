@@ -4,7 +4,7 @@
 //! 0.1.4 sends a bare reply to every caller, so a mark tells the two apart. Only the bare reply counts towards a limit.
 
 use genserver::signature::Signatures;
-pub(crate) use genserver::signature::{bare, frame, unframe};
+pub(crate) use values::signature::reply::{bare, frame, unframe};
 
 /// Whether a call comes from a sender that reads signed replies.
 pub(crate) fn is_signed(signatures: &Signatures) -> bool {

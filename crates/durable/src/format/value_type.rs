@@ -1,12 +1,11 @@
 //! The type of a register's value, as its writer has it or as a node has declared it.
 
 use bytes::Bytes;
-use genserver::cbor::{self, Form};
 use genserver::{System, Wire};
+use values::cbor::{self, Form};
+use values::stored::{Place, forms};
 
 use crate::build_id::build_of_type;
-use crate::format::encoding::forms;
-use crate::format::encoding::identity::Place;
 use crate::format::registers::{Put, Register};
 
 #[derive(Debug, Clone, Copy)]

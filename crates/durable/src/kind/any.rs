@@ -5,16 +5,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use genserver::cbor::{self, Form, Ignored};
 use genserver::{GenServer, Stepped, System, Tagged, Wire};
+use values::cbor::{self, Form, Ignored};
+use values::stored::unknown::Unknown;
+use values::stored::{self, forms};
 
 use super::{Kind, Options};
 use crate::collections::{Source, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
+use crate::format::encoding;
 use crate::format::encoding::layout::Layout;
-use crate::format::encoding::unknown::Unknown;
-use crate::format::encoding::{self, forms};
 use crate::format::rows::collections::Header;
 use crate::format::rows::indexes::Fingerprint;
 use crate::format::rows::transactions::Values;
@@ -126,7 +127,7 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 
     fn collections(&self, system: &System, stored: &Tagged) -> Option<Vec<String>> {
         let (encoded, _) = self.rewrite(system, stored, Form::Compact).ok()?;
-        Some(Header::all_in(&encoding::decode(&encoded).ok()?).into_iter().map(|(path, _)| path).collect())
+        Some(Header::all_in(&stored::decode(&encoded).ok()?).into_iter().map(|(path, _)| path).collect())
     }
 
     fn examine(&self, system: &System, stored: &Tagged) -> Result<(Values, Ignored), Unsound> {
@@ -145,7 +146,7 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 
     fn rewrite(&self, system: &System, stored: &Tagged, form: Form) -> Result<(Bytes, Ignored), String> {
         let (state, ignored) = self.read(system, stored, None)?;
-        let encoded = contain(|| in_state(None, true, || encoding::encode_as(&state, form)).0);
+        let encoded = contain(|| in_state(None, true, || forms::encode_as(&state, form)).0);
         Ok((encoded.map_err(|error| error.to_string())??, ignored))
     }
 

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use genserver::cbor::Form;
 use shards::Broken;
+use values::cbor::Form;
 
 use super::Leader;
 use crate::error::Error;

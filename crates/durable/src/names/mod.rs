@@ -43,12 +43,12 @@ use std::sync::Arc;
 use genserver::{Cx, GenServer, Routes, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::keys::Order;
 
 pub use self::sort_key::SortKey;
 use crate::client::Client;
 use crate::collections::StateKeys;
 use crate::effects::emit_checked;
-use crate::format::encoding::keys::Order;
 use crate::format::value_type::ValueType;
 use crate::indexes::function::Function;
 use crate::kind::AnyKind;
@@ -273,7 +273,7 @@ impl<E: Serialize + DeserializeOwned + 'static> EventStream<E> {
 
     /// Appends an event in the same write as the handler's turn, as [`DurableCx::emit`] describes.
     pub fn emit<S: GenServer>(self, cx: &mut Cx<S>, event: &E) {
-        emit_checked(cx, self.name, event, |encoded| genserver::cbor::check_variants_in(event, encoded));
+        emit_checked(cx, self.name, event, |encoded| values::cbor::check_variants_in(event, encoded));
     }
 
     /// Finds the mistakes in a stream that [`declare`](Self::declare) would, without a node.

@@ -4,8 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::format::encoding::sorting::{ByNumber, ByTime, Descending};
+use values::keys::sorting::{ByNumber, ByTime, Descending};
 
 /// A type whose stored form sorts as its values do, so that a range of an [index](super::Index) has the right rows.
 ///

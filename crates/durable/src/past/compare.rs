@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use genserver::Tagged;
 use serde_json::value::RawValue;
+use values::stored::{self, Tree, Value};
 
 use super::{PastKey, headers, register};
 use crate::error::Error;
-use crate::format::encoding::{self, Tree, Value, ordered};
+use crate::format::encoding::{self, ordered};
 use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::collections::Header;
 use crate::format::rows::{Expiring, Page, turns};
@@ -100,7 +101,7 @@ impl PastKey {
                 let key =
                     ordered::decode::<Value>(key).map_or_else(|_| "?".to_owned(), |(key, _)| key.key_text());
                 let tree =
-                    |value: &Bytes| encoding::decode(value).unwrap_or_else(|_| Tree::Bytes(value.to_vec()));
+                    |value: &Bytes| stored::decode(value).unwrap_or_else(|_| Tree::Bytes(value.to_vec()));
                 let [now, then] = values.map(|value| value.map(tree));
                 differences.add(&format!("{field}[{key}]"), now.as_ref(), then.as_ref());
             }

@@ -13,11 +13,12 @@ use genserver::Tagged;
 use keyed::Key;
 use netkernel::host::Limit;
 use shards::ArchiveError;
+use values::stored::{self, Value};
 
 pub use self::compare::Difference;
 pub(crate) use self::reading::read;
 use crate::error::Error;
-use crate::format::encoding::{self, Value, ordered};
+use crate::format::encoding::{self, ordered};
 use crate::format::registers::{KIND_PREFIX, Put, Register};
 use crate::format::rows::collections::Header;
 use crate::format::rows::transactions::Values;
@@ -83,7 +84,7 @@ impl PastKey {
     pub fn rows(&self, field: &str) -> impl Iterator<Item = Result<(Value, Value), Error>> + use<'_> {
         let header = headers(&self.state).remove(field);
         self.rows_of(header).iter().map(|(key, value)| {
-            let decoded = ordered::decode(key).and_then(|(key, _)| Ok((key, encoding::decode_exact(value)?)));
+            let decoded = ordered::decode(key).and_then(|(key, _)| Ok((key, stored::decode_exact(value)?)));
             decoded.map_err(|_| encoding::unreadable::<Value>())
         })
     }

@@ -5,16 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use genserver::Cx;
-use genserver::cbor::outline::Outline;
-use genserver::cbor::{self, Form};
+use values::cbor::outline::Outline;
+use values::cbor::{self, Form};
+use values::stored::unknown::Unknown;
+use values::stored::unknown::classes::Classes;
+use values::stored::{Place, Tree, decode, untyped_fields};
 
 use super::merging;
 use crate::effects::Effects;
-use crate::format::encoding::identity::Place;
-use crate::format::encoding::outlined::untyped_fields;
-use crate::format::encoding::unknown::Unknown;
-use crate::format::encoding::unknown::classes::Classes;
-use crate::format::encoding::{Tree, decode};
 use crate::format::registers::{KIND_PREFIX, Keep, Put, Register};
 use crate::format::value_type::ValueType;
 
@@ -96,7 +94,7 @@ pub(super) async fn with_unknown_fields(
 
 fn by_classes(mut put: Put, register: &Register, classes: &str) -> Result<Put, Obstacle> {
     let classes: Classes = serde_json::from_str(classes).map_err(|_| Obstacle::Malformed)?;
-    if classes.read != Some(register.version)
+    if classes.read != Some(register.version.0)
         && let (Some(old), Some(new)) = (&register.value, &mut put.value)
         && let Some(merged) = classes.merge(text(&old.body)?, text(&new.body)?).map_err(Obstacle::Doubt)?
     {

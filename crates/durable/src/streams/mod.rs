@@ -11,10 +11,10 @@ use bytes::Bytes;
 use genserver::System;
 use netkernel::BoxFuture;
 use serde::de::DeserializeOwned;
+use values::stored;
 
 use crate::client::events::Event;
 use crate::error::SpawnError;
-use crate::format::encoding;
 
 /// Configures a stream of events `E`. Turns add to it with [`emit`](crate::DurableCx::emit).
 ///
@@ -87,7 +87,7 @@ impl<E: DeserializeOwned + 'static> Stream<E> {
     #[must_use]
     pub fn new() -> Self {
         let (when_full, check) =
-            (WhenFull::default(), |event: &[u8]| encoding::decode_exact::<E>(event).map(drop));
+            (WhenFull::default(), |event: &[u8]| stored::decode_exact::<E>(event).map(drop));
         let declared =
             Declared { limit_bytes: None, when_full, timeout: TIMEOUT, consumers: Vec::new(), check };
         Self { declared, event: PhantomData }

@@ -3,13 +3,13 @@
 //! The bytes cannot tell: 90 as a `u32` has those of 45 as an `i64`. The hashes are stored, so none may change.
 
 use genserver::Tagged;
-use genserver::cbor::in_body;
 use genserver::signature::Signature;
 use keyed::Key;
+use values::body::in_body;
+use values::stored::{self, Tree};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::receipts::hash;
-use crate::format::encoding::{self, Tree};
 use crate::format::registers::value_of_put;
 use crate::format::rows::turns::Arguments;
 
@@ -45,9 +45,9 @@ fn hash_value(body: &[u8], signature: &Signature) -> Option<u64> {
         return None;
     }
     let tree = match in_body(body) {
-        Some(named) => encoding::decode(named).ok()?,
+        Some(named) => stored::decode(named).ok()?,
         None if signature.is_empty() => Tree::Bytes(body.to_vec()),
-        None => encoding::decode(&signature.to_cbor(body)?).ok()?,
+        None => stored::decode(&signature.to_cbor(body)?).ok()?,
     };
     Some(hash_tree(&tree))
 }

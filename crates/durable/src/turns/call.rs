@@ -58,8 +58,9 @@ impl Active {
             return Box::pin(self.put_back(&call.message.body, request, responder)).await;
         }
         self.sign_register(&mut call.message, &mut signatures);
+        let declared = self.declared_meaning(&call, &request);
         let (server, timeout) = (self.load(false).await?, responder.remaining());
-        request.meaning = server.as_ref().ok().and_then(|server| meaning(&**server, &call, &request));
+        request.meaning = declared.or_else(|| meaning(&**server.as_ref().ok()?, &call, &request));
         let error = match server {
             Err(error) => error,
             Ok(_) if call.is_cast => match self.check_cast(&call.message, &signatures.message).await {
@@ -121,10 +122,14 @@ impl Active {
             return Ok(None);
         };
         let receipt = &stored.receipt;
-        if request.is_named && receipt.call != request.call && call.message.is::<JsonRequest>() {
-            let meaning = match Box::pin(self.load(false)).await? {
-                Ok(server) => meaning(server, call, request),
-                Err(error) => return Ok(Some(Err(error))),
+        if request.is_named && receipt.call != request.call {
+            let meaning = if call.message.is::<JsonRequest>() {
+                match Box::pin(self.load(false)).await? {
+                    Ok(server) => meaning(server, call, request),
+                    Err(error) => return Ok(Some(Err(error))),
+                }
+            } else {
+                self.declared_meaning(call, request)
             };
             if let Some(meaning) = meaning
                 && self.leader.read(|cached| meaning.is_that_of(cached, &request.row, receipt.call)).await?
@@ -133,6 +138,12 @@ impl Active {
             }
         }
         Ok(request.replay(stored))
+    }
+
+    fn declared_meaning(&self, call: &Call, request: &RequestId) -> Option<Meaning> {
+        let kind = request.is_named.then(|| self.leader.node.kind(self.key.kind()))?.ok()?;
+        let hash = kind.options().meanings.get(call.message.tag.as_str())?;
+        Some(Meaning::declared(call, hash(&call.message.body)?))
     }
 
     /// A cast from outside as it is stored, if the server can handle it.

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use genserver::Outcome;
-use genserver::cbor::Form;
+use values::cbor::Form;
+use values::stored::forms;
 
 use super::commit::Remainder;
 use super::key::{Active, Loaded};
 use super::stored::{After, Change, Codec, NAME_BYTES_MAX};
 use crate::effects::{Effect, SentType};
 use crate::error::Error;
-use crate::format::encoding::forms;
 use crate::format::rows::reminders::STANDBY_MS;
 use crate::format::rows::transactions::{Emitted, TurnRecord};
 use crate::format::wire::Message;

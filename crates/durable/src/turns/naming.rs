@@ -1,8 +1,9 @@
 //! Stored messages. Handlers and other nodes take them in postcard, so they are converted when they are stored and when they are due.
 
-use genserver::cbor::{self, Form, Transcoder};
+use genserver::cbor::Transcoder;
 use genserver::signature::Signature;
 use genserver::{JsonRequest, System, Tagged};
+use values::cbor::Form;
 
 use crate::error::Error;
 use crate::format::encoding::layout::Layout;
@@ -56,7 +57,7 @@ impl<'a> Namer<'a> {
         transcoder: Option<Transcoder>,
         signature: Signature,
     ) -> Result<Tagged, Error> {
-        if cbor::in_body(&message.body).is_some() {
+        if values::body::in_body(&message.body).is_some() {
             // After a rollback it would block the later messages of its key.
             let feature = || format!("messages such as `{}`, which postcard cannot carry,", message.tag);
             return match self.newest {
@@ -140,7 +141,7 @@ pub(crate) fn readable(system: &System, server: &mut dyn Server, stored: &Tagged
     let plain = |body| Tagged { tag: tag_of(stored).to_owned(), version: stored.version, body };
     let unknown = |field| failed(format!("has the field `{field}`, which this build does not know"));
     let unchanged = plain(stored.body.clone());
-    let names = if is_named(stored) { Some(&stored.body[..]) } else { cbor::in_body(&stored.body) };
+    let names = if is_named(stored) { Some(&stored.body[..]) } else { values::body::in_body(&stored.body) };
     let Some((names, transcoder)) = names.and_then(|names| Some((names, server.transcoder(&unchanged)?)))
     else {
         // Without a route, the server rejects it.

@@ -9,9 +9,9 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use genserver::Tagged;
-use genserver::cbor::Form;
 use netkernel::Responder;
 use shards::{Broken, encode};
+use values::cbor::Form;
 
 use super::key::Active;
 use super::receipts::{Answer, RequestId};

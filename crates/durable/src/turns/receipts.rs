@@ -33,7 +33,7 @@ pub(crate) struct RequestId {
     pub(crate) is_named: bool,
     /// A first attempt that changes nothing needs no receipt. A retry does, or a delayed first attempt could still take effect.
     pub(crate) needs_receipt: bool,
-    /// Of a message in JSON with an idempotency key.
+    /// Of a message with an idempotency key that is in JSON, or has a [declared meaning](crate::Kind::meaning_of).
     pub(super) meaning: Option<Meaning>,
     pub(super) origin: Origin,
     /// Its caller has sent signatures, and reads signed replies.
@@ -58,6 +58,12 @@ impl Meaning {
         let request: JsonRequest = postcard::from_bytes(&call.message.body).ok()?;
         let value = hash(&(&request.tag, request.version, request.canonical_text()?, call.is_cast));
         Some(Self { value, message: hash(&(message, call.is_cast)) })
+    }
+
+    /// For a message whose kind has a hash for it.
+    pub(super) fn declared(call: &Call, of_message: u64) -> Self {
+        let hash = hash(&(&call.message.tag, of_message, call.is_cast));
+        Self { value: hash, message: hash }
     }
 
     /// Whether the receipt in `row`, which has the hash `call`, is for a message with this meaning.

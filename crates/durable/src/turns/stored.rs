@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use genserver::cbor::{Form, Ignored, fingerprint};
 use genserver::{System, Tagged};
 use keyed::Key;
+use values::cbor::{Form, Ignored, same_value};
+use values::stored::unknown::Unknown;
+use values::stored::{self, Place, Tree, forms};
 
 use crate::collections::owned::{self, Owned};
 use crate::collections::{Handle, Source};
 use crate::error::Error;
-use crate::format::encoding::identity::Place;
+use crate::format::encoding;
 use crate::format::encoding::layout::Layout;
 use crate::format::encoding::trust::Trust;
-use crate::format::encoding::unknown::Unknown;
-use crate::format::encoding::{self, Tree, forms};
 use crate::format::registers;
 use crate::format::rows::Expiring;
 use crate::format::rows::collections::Header;
@@ -96,10 +96,9 @@ impl Codec<'_> {
             || encoding::has_layout(stored)
         {
             // An earlier build cannot read the new version, so a mere read stores it only if it must.
-            return rewritten().as_deref().map(fingerprint) != rewritten().as_deref().map(fingerprint);
+            return rewritten().zip(rewritten()).is_some_and(|(one, other)| !same_value(&one, &other));
         }
-        let adds =
-            || Some(encoding::decode::<Tree>(&rewritten()?).ok()?.adds_to(&encoding::tree_of(stored)?));
+        let adds = || Some(stored::decode::<Tree>(&rewritten()?).ok()?.adds_to(&encoding::tree_of(stored)?));
         (ignored.lacks_fields || ignored.is_partial)
             && stored.body.len() != loaded.body.len()
             && adds() == Some(true)

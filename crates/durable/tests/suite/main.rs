@@ -25,6 +25,7 @@ mod one_seed;
 mod past;
 mod register_writers;
 mod registers;
+mod released_paths;
 mod reminders;
 mod rounding;
 mod rules;

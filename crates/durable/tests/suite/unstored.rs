@@ -127,14 +127,19 @@ impl Auction {
 struct Cart {
     owner: String,
     number: u64,
+    deck: Vec<u8>,
     numbers: Log<u64>,
 }
 
 fn first_cart(key: &str) -> Cart {
-    let mut cart = Cart { owner: key.to_owned(), number: 100, numbers: Log::default() };
+    let mut cart = Cart { owner: key.to_owned(), number: 100, deck: Vec::new(), numbers: Log::default() };
     cart.numbers.push(if key.starts_with("row") { host::random() } else { 1 });
     if key.starts_with("random") {
         cart.number = host::random();
+    } else if key.starts_with("shuffled") {
+        let mut deck = [1, 2, 3, 4, 5, 6, 7, 8];
+        deck.sort_by_cached_key(|_| host::random());
+        cart.deck = deck.into();
     } else if key.starts_with("coin") {
         cart.number = host::random() % 2;
     } else if key.starts_with("time") {
@@ -146,7 +151,8 @@ fn first_cart(key: &str) -> Cart {
 #[server]
 impl Cart {
     async fn show(&self) -> u64 {
-        self.number ^ self.numbers.get(0).await.unwrap()
+        let deck = self.deck.iter().fold(0, |cards, card| cards << 8 | u64::from(*card));
+        self.number ^ deck ^ self.numbers.get(0).await.unwrap()
     }
 
     async fn decline(&mut self) -> Result<(), u64> {
@@ -222,7 +228,7 @@ fn kept_replies_outlast_an_err_that_has_changed_nothing() {
 #[test]
 fn a_first_state_that_a_caller_has_seen_stays_and_a_constant_one_is_not_stored() {
     with_store(|store| async move {
-        for sort in ["random", "time", "row", "constant"] {
+        for sort in ["random", "shuffled", "time", "row", "constant"] {
             let carts = [0, 1, 2].map(|number| store.get(CARTS).key(format!("{sort}{number}")));
             let seen = [
                 carts[0].show().await?,

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use netcore::{Net, NodeId, SendError, ServerName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::signature::read::Unread;
 
 use crate::error::{CallError, CastFailure, Stage};
 use crate::message::{Request, Wire};
@@ -16,7 +17,6 @@ use crate::pid::Pid;
 use crate::remote::body::{self, Target};
 use crate::remote::refusal;
 use crate::signature;
-use crate::signature::read::Unread;
 use crate::system::System;
 use crate::trace;
 
@@ -69,7 +69,14 @@ impl<M: Wire + Request<Reply: DeserializeOwned>> Writer<M> {
         tag: M::TAG,
         version: M::VERSION,
         encode: |system, target, waiting, message| {
-            body::encode_signed(system, &[], target, waiting, message, Some(signature::of_type::<M::Reply>))
+            body::encode_signed(
+                system,
+                &[],
+                target,
+                waiting,
+                message,
+                Some(values::signature::of_type::<M::Reply>),
+            )
         },
     };
 

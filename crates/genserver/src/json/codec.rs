@@ -3,16 +3,16 @@
 use bytes::Bytes;
 use netcore::input::quote::shortened;
 use serde::Serialize;
+use values::body::Purpose;
+pub(super) use values::json::canonical;
+use values::json::exact::{self, Narrowing};
+use values::json::unknown_argument;
+use values::signature::shape_of;
 
 use super::arguments;
-pub(super) use super::canonical::canonical;
 use super::outside::{JsonFailure, JsonRequest};
-use super::shape::shape_of;
-use crate::cbor;
-use crate::cbor::exact_json::{self, Narrowing};
 use crate::message::Wire;
 use crate::remote::body;
-use crate::remote::value::Purpose;
 
 /// The functions of one type.
 #[derive(Clone, Copy)]
@@ -38,9 +38,9 @@ fn read<M: Wire>(text: &str) -> Result<Bytes, String> {
     let rewrite = |text: &str| serde_json::to_string(&parse(text).ok()?).ok();
     let markers = &text[text.trim_end().len()..];
     let is_from_person = markers.ends_with(JsonRequest::STRICT) && !markers.contains(FROM_PYTHON);
-    exact_json::check(text, if is_from_person { Narrowing::Rejected } else { Narrowing::Allowed }, &rewrite)?;
+    exact::check(text, if is_from_person { Narrowing::Rejected } else { Narrowing::Allowed }, &rewrite)?;
     if markers.contains(JsonRequest::STRICT)
-        && let Some(field) = cbor::unknown_argument(text, M::ARGUMENTS.unwrap_or_default(), &rewrite)
+        && let Some(field) = unknown_argument(text, M::ARGUMENTS.unwrap_or_default(), &rewrite)
     {
         return Err(format!("unknown field `{field}`"));
     }

@@ -8,8 +8,6 @@
 #[cfg(feature = "json")]
 mod arguments;
 #[cfg(feature = "json")]
-mod canonical;
-#[cfg(feature = "json")]
 mod codec;
 #[cfg(not(feature = "json"))]
 #[path = "no_codec.rs"]
@@ -17,8 +15,6 @@ mod codec;
 #[cfg(feature = "json")]
 mod foreign;
 mod outside;
-#[cfg(feature = "json")]
-mod shape;
 
 use std::sync::Arc;
 use std::time::Duration;

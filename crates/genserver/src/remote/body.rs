@@ -8,16 +8,17 @@ use bytes::Bytes;
 use netcore::Incarnation;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::body::{self, DecodeError, Purpose, Scope};
+use values::memo::{self, Memo};
+use values::signature::OfType;
+use values::varint;
 
 use crate::cbor::Error;
 use crate::chain::{LINKS_MAX, Link};
-use crate::memo::{self, Memo};
 use crate::message::Wire;
 use crate::pid::Pid;
-use crate::remote::plain;
-use crate::remote::value::{self, DecodeError, Purpose};
 use crate::routes::TAG_BYTES_MAX;
-use crate::signature::{self, OfType};
+use crate::signature;
 use crate::system::System;
 
 /// A message's type and target. The message follows.
@@ -62,9 +63,9 @@ impl<'a> Signed<'a> {
     /// `signatures` are as in a [`Header`]. A later release may append to them.
     #[inline]
     pub(crate) fn new(mut signatures: &'a [u8], message: &'a [u8]) -> Self {
-        let mut both = plain::take_bytes(&mut signatures).unwrap_or_default();
-        let signature = plain::take_bytes(&mut both).unwrap_or_default();
-        Self { message, signature, reply: plain::take_bytes(&mut both).unwrap_or_default() }
+        let mut both = varint::take_bytes(&mut signatures).unwrap_or_default();
+        let signature = varint::take_bytes(&mut both).unwrap_or_default();
+        Self { message, signature, reply: varint::take_bytes(&mut both).unwrap_or_default() }
     }
 
     /// Splits the end of a body, which begins with signatures if it `is_signed`.
@@ -72,7 +73,7 @@ impl<'a> Signed<'a> {
     pub(super) fn split(bytes: &'a [u8], is_signed: bool) -> Option<Self> {
         let mut message = bytes;
         if is_signed {
-            plain::take_bytes(&mut message)?;
+            varint::take_bytes(&mut message)?;
         }
         Some(Self::new(&bytes[..bytes.len() - message.len()], message))
     }
@@ -87,7 +88,7 @@ pub(crate) fn encode<M: Wire>(
 ) -> Result<Bytes, Error> {
     written(|body| {
         put_header(body, target, (M::TAG, M::VERSION), waiting, false);
-        value::append(body, message, M::__differs_from, Purpose::Send, system).map(drop)
+        body::append(body, message, M::__differs_from, Purpose::Send, scope(system)).map(drop)
     })
 }
 
@@ -105,7 +106,7 @@ pub(crate) fn encode_signed<M: Wire>(
         body.extend_from_slice(prefix);
         put_header(body, target, (M::TAG, M::VERSION), waiting, is_signed);
         let start = body.len();
-        let shape = value::append(body, message, M::__differs_from, Purpose::Send, system)?;
+        let shape = body::append(body, message, M::__differs_from, Purpose::Send, scope(system))?;
         if is_signed {
             let signatures = signatures_of(message, &body[start..], shape, reply)?;
             insert(body, start, &signatures);
@@ -124,12 +125,12 @@ fn signatures_of<M: Wire>(
 ) -> Result<Rc<[u8]>, Error> {
     thread_local!(static JOINED: Memo<Rc<[u8]>> = const { Memo::new() });
     // All bodies with names have the signature of their type, and all calls of a type expect one reply.
-    let of_message = if value::in_body(encoded).is_some() { 0 } else { shape };
+    let of_message = if body::in_body(encoded).is_some() { 0 } else { shape };
     let key = (TypeId::of::<M>(), if reply.is_some() { !of_message } else { of_message });
     if let Some(joined) = memo::get(&JOINED, key) {
         return Ok(joined);
     }
-    let signature = signature::of_body(message, encoded, shape, signature::of_type::<M>)?;
+    let signature = values::signature::of_body(message, encoded, shape, values::signature::of_type::<M>)?;
     let mut joined = Vec::new();
     put_signatures(&mut joined, &signature, reply.map(|of_type| of_type()).as_deref().unwrap_or_default());
     let joined = Rc::from(joined);
@@ -151,12 +152,12 @@ fn put_header(
         Target::Named => body.push(NAMED),
         Target::Number { incarnation, number } => {
             body.push(NUMBER);
-            plain::put_number(body, incarnation.0);
-            plain::put_number(body, number);
+            varint::put_number(body, incarnation.0);
+            varint::put_number(body, number);
         }
     }
-    plain::put_bytes(body, tag.as_bytes());
-    plain::put_number(body, version.into());
+    varint::put_bytes(body, tag.as_bytes());
+    varint::put_number(body, version.into());
     // In a full chain, the oldest server gives way to the signatures.
     let links = waiting.len() + usize::from(is_signed);
     body.push(links.min(LINKS_MAX) as u8);
@@ -170,9 +171,9 @@ fn put_header(
 
 #[inline]
 pub(super) fn put_signatures(body: &mut Vec<u8>, message: &[u8], reply: &[u8]) {
-    plain::put_number(body, (plain::size(message) + plain::size(reply)) as u64);
-    plain::put_bytes(body, message);
-    plain::put_bytes(body, reply);
+    varint::put_number(body, (varint::size(message) + varint::size(reply)) as u64);
+    varint::put_bytes(body, message);
+    varint::put_bytes(body, reply);
 }
 
 /// Puts `bytes` before those from `at` on. A signature is known only after its value is written.
@@ -215,17 +216,17 @@ pub(crate) fn split(body: &[u8]) -> Result<(Header<'_>, &[u8]), HeaderError> {
 }
 
 fn take_header(mut rest: &[u8]) -> Option<(Header<'_>, &[u8])> {
-    let target = match plain::take_byte(&mut rest)? {
+    let target = match varint::take_byte(&mut rest)? {
         NAMED => Target::Named,
         NUMBER => {
-            let incarnation = Incarnation(plain::take_number(&mut rest)?);
-            Target::Number { incarnation, number: plain::take_number(&mut rest)? }
+            let incarnation = Incarnation(varint::take_number(&mut rest)?);
+            Target::Number { incarnation, number: varint::take_number(&mut rest)? }
         }
         _ => return None,
     };
-    let tag = str::from_utf8(plain::take_bytes(&mut rest)?).ok()?;
-    let version = u16::try_from(plain::take_number(&mut rest)?).ok()?;
-    let links = usize::from(plain::take_byte(&mut rest)?);
+    let tag = str::from_utf8(varint::take_bytes(&mut rest)?).ok()?;
+    let version = u16::try_from(varint::take_number(&mut rest)?).ok()?;
+    let links = usize::from(varint::take_byte(&mut rest)?);
     if tag.is_empty() || tag.len() > TAG_BYTES_MAX || links > LINKS_MAX {
         return None;
     }
@@ -235,7 +236,7 @@ fn take_header(mut rest: &[u8]) -> Option<(Header<'_>, &[u8])> {
             && let Some(signed) = rest.strip_prefix(SIGNATURES_LINK)
         {
             let mut message = signed;
-            plain::take_bytes(&mut message)?;
+            varint::take_bytes(&mut message)?;
             let chain = &begin[..begin.len() - rest.len()];
             let signatures = &signed[..signed.len() - message.len()];
             return Some((Header { target, tag, version, chain, signatures }, message));
@@ -252,12 +253,17 @@ pub(crate) fn encode_value<T: Wire>(
     purpose: Purpose,
     system: Option<&System>,
 ) -> Result<Bytes, Error> {
-    written(|body| value::append(body, value, T::__differs_from, purpose, system).map(drop))
+    written(|body| body::append(body, value, T::__differs_from, purpose, scope(system)).map(drop))
+}
+
+#[inline]
+fn scope(system: Option<&System>) -> Option<&dyn Scope> {
+    system.map(|system| system as _)
 }
 
 /// For a reply that need not or cannot be read back.
 pub(crate) fn encode_reply<R: Serialize>(reply: &R) -> Result<Bytes, Error> {
-    written(|body| value::append_unread(body, reply).map(drop))
+    written(|body| body::append_unread(body, reply).map(drop))
 }
 
 /// Reads a whole message. Addresses in it belong to `system`.
@@ -270,11 +276,11 @@ pub(crate) fn decode<T: Serialize + DeserializeOwned>(
 
 /// Reads a whole message in its server's scope, whose system the addresses in it belong to.
 pub(crate) fn decode_here<T: Serialize + DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
-    value::decode_whole(body)
+    body::decode_message(body)
 }
 
 pub(crate) fn decode_reply<R: DeserializeOwned>(system: &System, body: &[u8]) -> Result<R, DecodeError> {
-    system.scope(|| value::decode(body))
+    system.scope(|| body::decode(body))
 }
 
 const LAYOUT: u8 = 1;
@@ -323,7 +329,7 @@ pub(super) mod tests {
     #[test]
     fn signatures_are_a_link_that_earlier_releases_skip() {
         let signed = |waiting: &[Pid]| {
-            encode_signed(None, &[], Target::Named, waiting, &Add(5), Some(signature::of_type::<i64>))
+            encode_signed(None, &[], Target::Named, waiting, &Add(5), Some(values::signature::of_type::<i64>))
                 .unwrap()
         };
         let body = signed(&[pid(9)]);

@@ -15,14 +15,10 @@
 //! The last link of the chain may be no pid: its node is empty, and its numbers are 0. Its name then holds the
 //! [signatures](crate::signature) of the message and of the expected reply, each after its length. Earlier releases skip that link.
 //!
-//! A reply is its [`value`], alone or [after its signature](crate::signature::reply).
+//! A reply is its [value](values::body), alone or [after its signature](values::signature::reply).
 
 pub(crate) mod body;
-pub(crate) mod compact;
-pub(crate) mod decimals;
 pub(crate) mod held;
 pub(crate) mod inbox;
 pub(crate) mod monitors;
-pub(crate) mod plain;
 pub(crate) mod refusal;
-pub(crate) mod value;

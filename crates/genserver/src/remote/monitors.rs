@@ -21,6 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use netcore::{Incarnation, Net, NodeId, PeerEvent, PeerEvents, Refusal, Responder, SendError, ServerName};
 use serde::{Deserialize, Serialize};
+use values::body::DecodeError;
 
 use super::body::{self, Header, Target};
 use crate::exit::Exit;
@@ -29,7 +30,6 @@ use crate::message::{Request, Wire};
 use crate::monitor::{DownReason, Place, Subject, Watcher, down};
 use crate::pid::Pid;
 use crate::process::AnyProcess;
-use crate::remote::value::DecodeError;
 use crate::system::{System, WeakSystem};
 
 /// Which server of a node is meant.

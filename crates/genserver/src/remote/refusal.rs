@@ -4,13 +4,13 @@ use bytes::Bytes;
 use netcore::{Executed, Incarnation, NodeId, Refusal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::signature::read::{Cause, Unread};
 
 use crate::chain::Path;
 use crate::error::{CallError, Stage};
 use crate::exit::Exit;
 use crate::mailbox::Rejected;
 use crate::pid::Pid;
-use crate::signature::read::{Cause, Unread};
 
 /// The server has no route for the message.
 pub(crate) fn unsupported(tag: &str, version: u16) -> Refusal {

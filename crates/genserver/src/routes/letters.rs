@@ -7,22 +7,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 use netcore::Responder;
 use serde::Serialize;
+use values::body::in_body;
+use values::hash::hash;
+use values::memo::{self, Memo};
+use values::signature::read::{self, Cause, Role, Unread};
+use values::signature::reply::Framing;
 
 use crate::chain::Chain;
 use crate::envelope::{Content, Core, Handled, Letter, Open, Series, pack, seal};
 use crate::exit::Exit;
 use crate::mailbox::Rejected;
-use crate::memo::{self, Memo};
 use crate::message::{Outcome, Request, Wire};
 use crate::process::Process;
 use crate::remote::body::{self, Signed};
-use crate::remote::compact::hash;
 use crate::remote::held::{Held, Parcel};
-use crate::remote::value;
 use crate::reply::{Remote, ReplyTo, ReplyWriter};
 use crate::server::{HandleCall, HandleCast};
-use crate::signature::read::{self, Cause, Role, Unread};
-use crate::signature::reply::Framing;
 use crate::trace::{self, SpanKind};
 use crate::{json, scope, signature};
 
@@ -192,7 +192,7 @@ where
     fn read(&mut self) -> Result<Old, Unread> {
         let (signatures, message) = self.body.parts();
         let key = (TypeId::of::<Old>(), hash(signatures));
-        if memo::get(&EQUAL, key).is_some() && value::in_body(message).is_none() {
+        if memo::get(&EQUAL, key).is_some() && in_body(message).is_none() {
             return read::agreed(message, || self.body.signed().signature);
         }
         self.compare_and_read(key)

@@ -6,10 +6,10 @@ use std::time::Duration;
 use control::server::Commands;
 use control::{Atomically, Failure, KeyOperation, ResolvePrepared, TransactionOutcome, TransactionPart};
 use durable::{Caller, DurableCall, Error, Read, Refused, Transaction, Value, Version, Write};
-use genserver::cbor::exact_json::check_verbatim;
 use genserver::{JsonCast, JsonFailure, JsonRequest, Wire};
 use netkernel::Executed;
 use serde::{Deserialize, Serialize};
+use values::json::exact::check_verbatim;
 
 use super::DurableLayer;
 use super::names::{failure, invalid};

@@ -10,10 +10,10 @@ use control::{
     TableRequest,
 };
 use genserver::Executed;
-use genserver::cbor::exact_json::{self, Narrowing};
 use netkernel::NodeId;
 use table::{AdminError, Json, Key, KeyError, Read, Table, TableError, Tables, Watch, WatchError};
 use tokio::time::Instant;
+use values::json::exact::{self, Narrowing};
 
 /// Executes operators' requests.
 pub(super) struct Operator {
@@ -207,7 +207,7 @@ fn parsed(table: &Table<Json>, key: &Key, value: &str) -> Result<Json, Failure> 
         .unwrap_or(text);
     let unwritten = |reason| Failure::Invalid { reason: format!("nothing was written: {reason}") };
     check_exact(table, key, &json).map_err(unwritten)?;
-    match genserver::cbor::unknown_field(json.as_str(), &|json| rewritten(table, key, json)) {
+    match values::json::unknown_field(json.as_str(), &|json| rewritten(table, key, json)) {
         Some(field) => Err(unwritten(format!("unknown field `{field}`"))),
         None => Ok(json),
     }
@@ -215,7 +215,7 @@ fn parsed(table: &Table<Json>, key: &Key, value: &str) -> Result<Json, Failure> 
 
 /// Fails if the table's type would round a number, or drop one of two fields with the same name.
 pub(super) fn check_exact(table: &Table<Json>, key: &Key, json: &Json) -> Result<(), String> {
-    exact_json::check(json.as_str(), Narrowing::Rejected, &|json| rewritten(table, key, json))
+    exact::check(json.as_str(), Narrowing::Rejected, &|json| rewritten(table, key, json))
 }
 
 fn rewritten(table: &Table<Json>, key: &Key, json: &str) -> Option<String> {

@@ -341,7 +341,11 @@ pub enum Failure {
     #[error("too many writes are waiting for its disk")]
     Busy,
     /// The value exceeds the limit, alone or together with the concurrent values that it does not replace.
-    #[error("values of {bytes} bytes under one key: expected at most {}", super::VALUE_BYTES_MAX)]
+    #[error(
+        "values of {bytes} bytes under one key: expected at most {}{}",
+        super::VALUE_BYTES_MAX,
+        values::cbor::BYTES_HINT
+    )]
     TooLarge {
         /// The size of all values that the key would have.
         bytes: usize,

@@ -10,10 +10,10 @@ use std::time::Duration;
 use durable::names::SortKey;
 use durable::{Caller, Schedule, SpawnError};
 use genserver::Resources;
-use genserver::cbor::Form;
 use netkernel::host::{self, Tasks};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::cbor::Form;
 
 use crate::execution::busy_keys::BusyKeys;
 use crate::execution::definition::{Admission, Check, Definition, Function, Indexes, InputType, OfInput};

@@ -21,12 +21,12 @@ use std::time::{Duration, SystemTime};
 use durable::{
     Caller, Durable, DurableAddr, DurableCall, DurableCx, Follower, Query, Schedule, SpawnError, Store,
 };
-use genserver::cbor::Form;
 use genserver::{Cx, GenServer, HandleCall, Request, Wire};
 use netkernel::{BoxFuture, host};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
+use values::cbor::Form;
 
 use crate::client::kind::Kind;
 use crate::client::updates::Updates;

@@ -4,10 +4,10 @@ use std::any::type_name;
 use std::time::Duration;
 
 use durable::{Caller, DurableAddr};
-use genserver::cbor::Form;
 use netkernel::host::{self, StopGuard};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::cbor::Form;
 
 pub use crate::execution::activity::{Activity, STOPS_WITHIN, timed_out, withdrawn};
 pub use crate::execution::blocking::{Emitted, Emitter, on_thread};

@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use durable::{Caller, DurableAddr, IndexValues, Schedule};
-use genserver::cbor::Form;
 use genserver::{Resources, System};
 use netkernel::BoxFuture;
 use netkernel::host::Tasks;
 use netkernel::statistics::Subject;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::cbor::Form;
 
 use crate::execution::Execution;
 use crate::execution::activity::Activity;

@@ -28,9 +28,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use durable::{Committed, Conclusion};
-use genserver::cbor::Form;
 use netkernel::host::Tasks;
 use tokio::sync::oneshot;
+use values::cbor::Form;
 
 use crate::execution::definition::Definition;
 use crate::execution::handover::{Begun, Tenure};

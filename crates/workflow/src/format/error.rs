@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use values::cbor::BYTES_HINT;
 
 use crate::format::failure::Failure;
 use crate::format::summary::Status;
@@ -29,7 +30,7 @@ pub enum Error {
         reason: String,
     },
     /// An input, signal or result is over the limit.
-    #[error("nothing was stored: a value of {bytes} bytes is over the limit of {max}")]
+    #[error("nothing was stored: a value of {bytes} bytes is over the limit of {max}{BYTES_HINT}")]
     TooLarge {
         /// Its size.
         bytes: usize,

@@ -1,8 +1,8 @@
 //! What each version of the store lets a run write.
 
 use durable::DurableCx;
-use genserver::cbor::Form;
 use genserver::{Cx, GenServer};
+use values::cbor::Form;
 
 /// A feature is on once no release that lacks it can lead the shard. That may happen in the middle of a run, whereas its
 /// [`Policy`](super::policy::Policy) is fixed.

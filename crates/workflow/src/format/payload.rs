@@ -5,11 +5,11 @@ use std::fmt;
 use bytes::Bytes;
 use durable::Value;
 use genserver::System;
-use genserver::cbor::exact_json::{self, Narrowing};
-use genserver::cbor::{self, Form};
 use netkernel::input::quote::shortened;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use values::cbor::{self, Form};
+use values::json::exact::{self, Narrowing};
 
 use crate::format::error::Error;
 use crate::format::failure::Failure;
@@ -52,7 +52,7 @@ impl Payload {
         (form, bytes_max): (Form, usize),
         system: &System,
     ) -> Result<Self, Error> {
-        let write = |form| system.scope(|| durable::write_value(value, form));
+        let write = |form| system.scope(|| values::stored::forms::write(value, form));
         // What its type rejects is recorded too. Its step has had its effect, and a deploy can repair the type.
         let payload = match write(form).or_else(|_| write(Form::Readable)).map(Self) {
             Ok(payload) => payload,
@@ -76,8 +76,9 @@ impl Payload {
         system: &System,
     ) -> Result<Self, Error> {
         let value: T = self.decode_in(system)?;
-        let payload =
-            Self(system.scope(|| durable::replace_value(&old.0, &value, form)).map_err(Error::invalid)?);
+        let payload = Self(
+            system.scope(|| values::stored::forms::replace(&old.0, &value, form)).map_err(Error::invalid)?,
+        );
         payload.check().map(|()| payload)
     }
 
@@ -104,7 +105,7 @@ impl Payload {
         &self,
         system: &System,
     ) -> Option<String> {
-        cbor::unknown_field(&self.to_string(), &|json| Self::rewritten::<T>(json, system))
+        values::json::unknown_field(&self.to_string(), &|json| Self::rewritten::<T>(json, system))
     }
 
     /// Fails unless it is a `T` with all its digits.
@@ -113,7 +114,7 @@ impl Payload {
             return Ok(());
         }
         let rewrite = |json: &str| Self::rewritten::<T>(json, system);
-        exact_json::check(&self.to_string(), Narrowing::Rejected, &rewrite)
+        exact::check(&self.to_string(), Narrowing::Rejected, &rewrite)
             .map_err(|reason| Error::Unreadable { reason })
     }
 

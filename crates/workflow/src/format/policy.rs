@@ -1,7 +1,7 @@
 //! The rules of a journal. They are chosen when it begins, and hold for all its replays.
 
-use genserver::cbor::Form;
 use serde::{Deserialize, Serialize};
+use values::cbor::Form;
 
 use crate::format::features::Features;
 

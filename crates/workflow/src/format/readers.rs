@@ -4,9 +4,9 @@ use std::any::type_name;
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 
-use genserver::cbor::{self, Form, Variants};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::cbor::{self, Form, Variants};
 
 use crate::format::error::Error;
 use crate::format::payload::Payload;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use genserver::cbor::Form;
 use serde::{Deserialize, Serialize};
+use values::cbor::Form;
 
 use crate::format::error::Error;
 use crate::format::journal::{Entry, Id, Sort};

@@ -4,9 +4,9 @@ use std::any::type_name;
 use std::collections::BTreeMap;
 
 use genserver::Tagged;
-use genserver::cbor::{self, Form};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use values::cbor::Form;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::format::error::Error;
@@ -215,7 +215,7 @@ impl Parts {
 
 /// The encoder has sorted the message's hash maps and hash sets, but for flattened ones, which only a body with field names can have.
 fn digest(message: &Tagged) -> u64 {
-    match cbor::in_body(&message.body) {
+    match values::body::in_body(&message.body) {
         Some(named) => Payload::of_parts(&[message.body.slice_ref(named)]).digest(),
         None => xxh3_64(&message.body),
     }

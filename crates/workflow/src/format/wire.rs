@@ -4,6 +4,7 @@ use bytes::Bytes;
 use durable::{Caller, DurableAddr, Schedule};
 use genserver::{Request, Wire};
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::format::deaths::Process;
 use crate::format::error::Error;
@@ -64,6 +65,18 @@ pub(crate) struct Await(pub(crate) Option<Start>);
 pub(crate) struct Signal {
     pub(crate) name: String,
     pub(crate) value: Payload,
+}
+
+impl Signal {
+    /// The same for one signal, however its JSON was written. It is stored.
+    pub(crate) fn meaning(&self) -> u64 {
+        let json = self.value.decode::<durable::Value>().ok().and_then(|value| value.canonical_json());
+        let seed = xxh3_64(self.name.as_bytes());
+        match json {
+            Some(json) => xxh3_64_with_seed(json.as_bytes(), seed),
+            None => xxh3_64_with_seed(self.value.as_bytes(), !seed),
+        }
+    }
 }
 
 /// Its reply is whether it has changed anything.

@@ -3,10 +3,10 @@
 use std::any::type_name;
 use std::sync::Arc;
 
-use genserver::cbor::Form;
 use netkernel::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::cbor::Form;
 
 use super::Workflow;
 use crate::execution::attempt::{Work, attempt};

@@ -21,6 +21,7 @@ use durable::{Calls, DurableCall, Refused};
 use netkernel::host;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::cbor::BYTES_HINT;
 
 use crate::execution::Execution;
 use crate::execution::attempt::Work;
@@ -148,7 +149,7 @@ impl Workflow {
                 match encoded {
                     Err(Error::TooLarge { bytes, max }) if features.large_results => {
                         Err(Failure::permanent(format_args!(
-                            "`{name}` has run, but its result of {bytes} bytes is over the limit of {max}"
+                            "`{name}` has run, but its result of {bytes} bytes is over the limit of {max}{BYTES_HINT}"
                         )))
                     }
                     encoded => Ok(self

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use genserver::cbor::Form;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::cbor::Form;
 
 use super::Workflow;
 use crate::execution::definition::IndexFunction;

@@ -42,9 +42,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use durable::{DurableAddr, DurableCx, Log, Map, Value};
-use genserver::cbor::Form;
 use genserver::{Cx, ReplyTo, Timer, Wire};
 use serde::{Deserialize, Deserializer, Serialize};
+use values::cbor::Form;
 
 use self::admission::Readmission;
 pub(crate) use self::inert::Inert;
@@ -73,7 +73,7 @@ use crate::format::summary::{Status, Summary, Warning};
 use crate::format::task::TaskCall;
 use crate::format::ticket::Ticket;
 use crate::format::timetable::Timetable;
-use crate::format::wire::{ChildEnded, KIND_PREFIX, Parent, RunAddr, retyped};
+use crate::format::wire::{ChildEnded, KIND_PREFIX, Parent, RunAddr, Signal, retyped};
 use crate::queue::Grant;
 
 /// The reminder that fails while a run is paused, so that the store reports the run with its reason.
@@ -231,6 +231,7 @@ pub(crate) fn kind(definition: Arc<Definition>) -> durable::Kind<Server> {
         .idle(IDLE)
         .forbid_put_back()
         .idempotency_keys_per_life()
+        .meaning_of::<Signal>(Signal::meaning)
         // A function that is not in memory would be replayed, and that is the user's code.
         .runs_early::<Grant>(|run| run.running.is_some())
         .trusted_types()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use durable::{DurableAddr, DurableCx};
 use futures_util::future::{join_all, try_join_all};
 use genserver::Cx;
-use genserver::cbor::Form;
+use values::cbor::Form;
 
 use super::{Phase, Server, definition, now_ms, run_at};
 use crate::execution::{Execution, check};

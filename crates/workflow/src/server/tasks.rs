@@ -11,6 +11,7 @@ use std::time::Duration;
 use durable::{DurableCx, Value};
 use genserver::{Cx, HandleCall, HandleCast, Outcome, ReplyTo, System};
 use netkernel::host;
+use values::cbor::BYTES_HINT;
 
 use super::reports::UPGRADE_PAUSE;
 use super::turn::Turn;
@@ -280,7 +281,7 @@ fn checked(result: Payload, offer: &Offer, cx: &Cx<Server>) -> Recorded {
 pub(crate) fn unusable_result(error: Error) -> Failure {
     match error {
         Error::TooLarge { bytes, max } => Failure::permanent(format_args!(
-            "it has run, but its result of {bytes} bytes is over the limit of {max}"
+            "it has run, but its result of {bytes} bytes is over the limit of {max}{BYTES_HINT}"
         )),
         Error::Unreadable { reason } | Error::Invalid { reason } => {
             Failure::new(format_args!("it has run, but its result does not fit the task's type: {reason}"))

@@ -39,6 +39,8 @@ fn bad_requests_get_typed_errors_and_change_nothing() {
                 assert!(matches!(signal.await, Err(Error::Invalid { .. })));
             }
             assert!(matches!(run.signal("go", &large.repeat(2)).await, Err(Error::TooLarge { .. })));
+            let too_large = run.signal("other", &vec![u8::MAX; 140_000]).await.unwrap_err();
+            assert!(too_large.to_string().contains("`Bytes`"), "{too_large}");
             for expected in [Ok(()), Ok(()), Err(Error::Backlog)] {
                 assert_eq!(run.signal("other", &large).await, expected);
             }

@@ -50,6 +50,28 @@ fn a_deleted_or_expired_run_frees_the_idempotency_keys_of_all_its_commands() {
 }
 
 #[test]
+fn a_repeated_signal_is_the_same_however_its_json_is_written() {
+    with_flows(review, defaults, async |store, _| {
+        let run = run(&store, "17");
+        run.start(&0).await?;
+        let send = |name, json: &str| {
+            run.signal(name, &json.parse::<durable::Value>().unwrap()).idempotency_key("once").into_future()
+        };
+        send("note", r#"{"by": "ada", "at": {"x": 1, "y": [2, 3]}}"#).await?;
+        send("note", r#"{"at": {"y": [2, 3], "x": 1.0}, "by": "ada"}"#).await?;
+        for (name, json) in [
+            ("note", r#"{"at": {"y": [3, 2], "x": 1}, "by": "ada"}"#),
+            ("other", r#"{"by": "ada", "at": {"x": 1, "y": [2, 3]}}"#),
+        ] {
+            assert_eq!(send(name, json).await, Err(durable::Error::IdempotencyKeyReused.into()));
+        }
+        let journal = run.journal().take(9).await?;
+        assert_eq!(journal.iter().filter(|(_, entry)| entry.name == "note").count(), 1);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_repeated_deletion_spares_the_next_run() {
     with_flows(review, defaults, async |store, _| {
         let run = run(&store, "17");

@@ -1,32 +1,19 @@
-//! How the user's values are stored: in CBOR with field names, so that a program can change its types.
+//! How the user's values are stored: in CBOR with field names, so that a program can change its types. [`values::stored`] has the rules.
 //!
 //! States and messages are [`Tagged`]. Release 0.1.2 stored their bodies in postcard, and so does this one below version 2 of the
 //! store, and for a value that does not work with names. A suffix of the tag marks a body in CBOR. Rows and events are always in CBOR.
 
-mod aliases;
-pub(crate) mod defaults;
-pub(crate) mod forms;
-pub(crate) mod identity;
-pub(crate) mod key_type;
-pub(crate) mod keys;
 pub(crate) mod layout;
 pub(crate) mod ordered;
-pub(crate) mod outlined;
-pub(crate) mod sorting;
-pub(crate) mod tool_keys;
+pub(crate) mod ranges;
 pub(crate) mod trust;
-pub(crate) mod unknown;
-mod value;
 
 use bytes::Bytes;
-use genserver::cbor::{self, Form, Ignored};
-use genserver::signature::Signature;
 use genserver::{System, Tagged, Wire};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use values::body::in_body;
+use values::signature::Signature;
+use values::stored::{Tree, decode, encode};
 
-pub(crate) use self::value::Tree;
-pub use self::value::{Value, ValueError};
 use crate::error::Error;
 
 /// A value in CBOR, as a state or message of this type.
@@ -52,7 +39,7 @@ pub(crate) fn tag_of(stored: &Tagged) -> &str {
 
 /// A stored state or message without its type. `None` if it is in postcard.
 pub(crate) fn tree_of(stored: &Tagged) -> Option<Tree> {
-    decode(if is_named(stored) { &stored.body } else { cbor::in_body(&stored.body)? }).ok()
+    decode(if is_named(stored) { &stored.body } else { in_body(&stored.body)? }).ok()
 }
 
 /// A message or a register's value as it travels, checked to read back.
@@ -63,29 +50,6 @@ pub(crate) fn body<T: Wire>(system: &System, value: &T) -> Result<(Tagged, Signa
         .encode_stored_signed(value)
         .map_err(|error| format!("`{}` cannot be stored: {error}", T::TAG))?;
     Ok((Tagged { tag: T::TAG.to_owned(), version: T::VERSION, body }, signature))
-}
-
-pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {
-    encode_as(value, Form::Compact)
-}
-
-pub(crate) fn encode_as<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Bytes, String> {
-    cbor::encode_as(value, form).map(Bytes::from).map_err(|error| error.to_string())
-}
-
-/// Call it in the scope of a system, because values may hold addresses.
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    decode_noting(bytes).map(|(value, _)| value)
-}
-
-/// Like [`decode`], for a reader that cannot [check its numbers](Ignored::check_numbers) afterwards.
-pub(crate) fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    cbor::decode_exact(bytes).map_err(|error| error.to_string())
-}
-
-/// Like [`decode`], with the fields that the type has ignored.
-pub(crate) fn decode_noting<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Ignored), String> {
-    cbor::decode(bytes).map_err(|error| error.to_string())
 }
 
 /// The error for a row or event that is no `T`.

@@ -3,8 +3,8 @@
 //! A user's type may write what it cannot read, so its values are always read back. The types of a higher layer hold users' values
 //! only as bytes. That layer's tests lower [`UNREAD_BYTES_MAX`], and then each value is [audited](Trust::audit).
 
-use genserver::cbor::Form;
 use netkernel::host::Limit;
+use values::cbor::Form;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Trust {

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use keyed::Key;
 use serde::{Deserialize, Serialize};
 use shards::rows::Span;
+use values::stored::{self, Tree};
 
-use crate::format::encoding::{self, Tree, ordered};
+use crate::format::encoding::ordered;
 use crate::format::rows::{Row, Write, of_key, parse_keyed};
 
 /// What a state holds of a collection. The id is 0 until it has a row, and is never used again for its key.
@@ -44,7 +45,7 @@ impl Header {
             (Some(mut header), state) => {
                 let (Self::Log { id, .. } | Self::Map { id, .. }) = &mut header;
                 *id = new_id(*id);
-                let tree = encoding::encode(&header).and_then(|header| encoding::decode(&header));
+                let tree = stored::encode(&header).and_then(|header| stored::decode(&header));
                 *state = tree.expect("a header has only numbers");
             }
             (None, Tree::List(items)) => items.iter_mut().for_each(|item| Self::renumber(item, new_id)),
@@ -58,7 +59,7 @@ impl Header {
     fn of(tree: &Tree) -> Option<Self> {
         let Tree::Map(entries) = tree else { return None };
         let [(Tree::Text(name), _)] = &entries[..] else { return None };
-        name.starts_with('$').then(|| encoding::decode(&tree.encode()).ok())?
+        name.starts_with('$').then(|| stored::decode(&tree.encode()).ok())?
     }
 
     /// A quick test that is true of every state with a collection.

@@ -1,7 +1,7 @@
 //! How an operator reads and changes a queue.
 
-use genserver::cbor::Form;
 use genserver::{Cx, HandleCall, Outcome, ReplyTo};
+use values::cbor::Form;
 
 use super::{Claimant, QueueServer, SHOWN_MAX, Tenant, declared};
 use crate::format::error::Error;

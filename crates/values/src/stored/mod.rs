@@ -1,0 +1,46 @@
+//! Values that a store keeps through deploys and rollbacks. They are in CBOR with field names.
+//!
+//! [`forms`] writes a value so that it reads back, and [`unknown`] keeps the fields that another build has stored.
+//! Decode in the scope that the values need, because they may hold addresses. Each error is a reason for people.
+
+mod aliases;
+pub mod defaults;
+pub mod forms;
+mod identity;
+mod outlined;
+pub mod unknown;
+mod value;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use self::identity::Place;
+pub use self::outlined::untyped_fields;
+pub use self::value::{Tree, Value, ValueError};
+use crate::cbor::{self, Form, Ignored};
+
+/// [`cbor::encode`], unchecked.
+pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {
+    encode_as(value, Form::Compact)
+}
+
+/// [`cbor::encode_as`], unchecked.
+pub fn encode_as<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Bytes, String> {
+    cbor::encode_as(value, form).map(Bytes::from).map_err(|error| error.to_string())
+}
+
+/// [`cbor::decode`], without what the type has ignored.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    decode_noting(bytes).map(|(value, _)| value)
+}
+
+/// Like [`decode`], for a reader that cannot [check its numbers](Ignored::check_numbers) afterwards.
+pub fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    cbor::decode_exact(bytes).map_err(|error| error.to_string())
+}
+
+/// Like [`decode`], with the fields that the type has ignored.
+pub fn decode_noting<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Ignored), String> {
+    cbor::decode(bytes).map_err(|error| error.to_string())
+}
