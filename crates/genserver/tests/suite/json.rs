@@ -310,7 +310,7 @@ mod shapes {
     pub(super) struct Partly {
         pub(super) known: u8,
         pub(super) odd: Odd,
-        pub(super) unseen: u8,
+        pub(super) later: u8,
     }
 }
 
@@ -373,7 +373,7 @@ async fn messages_say_what_they_look_like() {
         shape::<Result<Result<u8, bool>, String>>().await,
         r#"{"Ok": {"Ok": u8} | {"Err": bool}} | {"Err": string}"#
     );
-    assert_eq!(shape::<shapes::Partly>().await, r#"{"known": u8, "odd": string, …}"#);
+    assert_eq!(shape::<shapes::Partly>().await, r#"{"known": u8, "odd": string, "later": u8}"#);
     assert_eq!(
         shape::<Order>().await,
         concat!(

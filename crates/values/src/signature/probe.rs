@@ -1,7 +1,8 @@
 //! A deserialiser without data. It leads a type to one of its parts, notes what that part asks for, and fails.
 //!
 //! Fields and variants are reached by their names, so a type that validates its values hides nothing. Only the earlier elements of
-//! a tuple, and the question which fields have defaults, need samples. A program's own `Deserialize` never gets one.
+//! a tuple, and the question which fields have defaults, need samples. For a signature, a program's own `Deserialize` never gets one.
+//! It does in the readable form, which is traced only when a person asks for a description.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -33,6 +34,8 @@ pub(super) enum Step {
 pub(super) struct Findings {
     /// The answer to a type that asks for it.
     pub(super) form: Form,
+    /// The position of the variant that the sample of an enum has.
+    pub(super) sample_variant: usize,
     /// The name that serde has for the outermost type there, if it is a struct or an enum.
     pub(super) name: Cell<Option<Name>>,
     pub(super) asked: Cell<Option<Asked>>,
@@ -117,7 +120,8 @@ impl<'a> Probe<'a> {
     /// Fails at the end of the path, and where no sample is allowed.
     fn enter_as(self, asked: Asked) -> Result<Parts<'a>, Stop> {
         let (visitor, value) = asked.by.unwrap_or_default();
-        let is_known = is_derived_visitor(visitor) || is_library_visitor(visitor);
+        let is_for_people = self.findings.form == Form::Readable;
+        let is_known = is_for_people || is_derived_visitor(visitor) || is_library_visitor(visitor);
         let parts = Parts { findings: self.findings, step: None, rest: &[], asked, next: 0, depth: 0 };
         match self.task {
             Task::Follow([]) => {
@@ -132,7 +136,9 @@ impl<'a> Probe<'a> {
                 may_go_on.then_some(Parts { step: Some(step), rest, ..parts }).ok_or(Stop::Other)
             }
             // If the value has another type than the one that is wanted, other code converts it.
-            Task::Sample { of, depth } if is_known && of == value && depth < SAMPLE_DEPTH_MAX => {
+            Task::Sample { of, depth }
+                if is_known && (is_for_people || of == value) && depth < SAMPLE_DEPTH_MAX =>
+            {
                 Ok(Parts { depth, ..parts })
             }
             Task::Sample { .. } => Err(Stop::Other),
@@ -347,7 +353,7 @@ impl<'de> de::EnumAccess<'de> for Parts<'_> {
     fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Stop> {
         let name = match self.step {
             Some(Step::Name(name)) => name,
-            _ => self.asked.names.first().ok_or(Stop::Other)?,
+            _ => self.asked.names.iter().cycle().nth(self.findings.sample_variant).ok_or(Stop::Other)?,
         };
         Ok((self.name(seed, name)?, self))
     }

@@ -73,3 +73,32 @@ const NODES_MAX: usize = 500;
 const DEPTH_MAX: usize = 32;
 /// Shorter ones may be tuples whose elements mean different things.
 const ARRAY_MIN: usize = 5;
+
+#[cfg(test)]
+mod tests {
+    use std::net::{IpAddr, SocketAddr};
+
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    enum Term {
+        Add(Box<Term>, Box<Term>),
+        Not(Box<Term>),
+        Number {
+            #[serde(alias = "n")]
+            value: f32,
+        },
+    }
+
+    #[test]
+    fn the_later_elements_of_a_tuple_and_the_aliases_of_a_field_are_shown() {
+        assert_eq!(
+            shape_of::<Term>(),
+            r#"{"Add": [Term, Term]} | {"Not": Term} | {"Number": {"n"/"value": f32}}"#
+        );
+        type Times = (chrono::DateTime<chrono::Utc>, IpAddr, SocketAddr, u8);
+        assert_eq!(shape_of::<Times>(), "[string, string, string, u8]");
+    }
+}

@@ -40,10 +40,16 @@ fn deserialize<T: DeserializeOwned>(probe: Probe<'_>) {
 }
 
 fn probe(deserialize: fn(Probe<'_>), form: Form, path: &[Step]) -> Findings {
-    let findings = Findings { form, ..Findings::default() };
-    // A type may unwrap the probe's error. What it has asked for until then still holds.
-    drop(catch_unwind(AssertUnwindSafe(|| deserialize(Probe::new(path, &findings)))));
-    Findings { variants: untagged::take(), ..findings }
+    let attempt = |sample_variant| {
+        let findings = Findings { form, sample_variant, ..Findings::default() };
+        // A type may unwrap the probe's error. What it has asked for until then still holds.
+        drop(catch_unwind(AssertUnwindSafe(|| deserialize(Probe::new(path, &findings)))));
+        Findings { variants: untagged::take(), ..findings }
+    };
+    // The first variant of an enum may hold that enum. A signature then has an unknown part, because its bytes must not change.
+    let others = if form == Form::Readable { 1..SAMPLE_VARIANTS_MAX } else { 0..0 };
+    others
+        .fold(attempt(0), |found, variant| if found.asked.get().is_some() { found } else { attempt(variant) })
 }
 
 struct Tracer {
@@ -76,7 +82,7 @@ impl Tracer {
             } else {
                 tracer.trace_elements(id, asked.kind.arity().unwrap_or(asked.length), &path);
             }
-            if asked.kind == Kind::Struct {
+            if asked.kind == Kind::Struct && form == Form::Compact {
                 tracer.trace_defaults(id, &path);
             }
         }
@@ -226,3 +232,4 @@ fn arguments(list: &str) -> impl Iterator<Item = &str> {
 
 /// About 300 fields and variants. Each call carries the signature of its reply, so the inner parts of a larger type stay unknown.
 const BYTES_MAX: usize = 4 << 10;
+const SAMPLE_VARIANTS_MAX: usize = 16;
