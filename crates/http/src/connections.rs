@@ -56,16 +56,15 @@ pub(crate) struct Admitted {
 impl Connections {
     /// Waits until there is room for a connection that was just accepted.
     pub(crate) async fn admit(self: &Arc<Self>) -> Admitted {
-        let is_spare = loop {
-            if self.count() < CONNECTIONS_MAX && open_files::has_room_for_client() {
-                break false;
-            }
+        // It keeps its descriptor, even if a lower one becomes free.
+        let is_spare = !self.has_room();
+        while is_spare && !self.has_room() {
             let has_idle = self.lock().close_idle();
             if !has_idle && self.lock().has_spare() {
-                break true;
+                break;
             }
             let _others_may_free_descriptors = timeout(RECHECK_AFTER, self.has_closed_one.notified()).await;
-        };
+        }
         let stage = Mutex::new(Stage::Head(Instant::now()));
         let activity = Arc::new(Activity { stage, closing: self.closing.child_token(), is_spare });
         let mut open = self.lock();
@@ -77,6 +76,10 @@ impl Connections {
 
     pub(crate) fn count(&self) -> usize {
         self.lock().by_number.len()
+    }
+
+    fn has_room(&self) -> bool {
+        self.count() < CONNECTIONS_MAX && open_files::has_room_for_client()
     }
 
     fn lock(&self) -> MutexGuard<'_, Open> {

@@ -115,8 +115,8 @@ fn upgraded_connections_leave_descriptors_to_the_node_and_to_calls() {
     let (mut server, port) =
         start("upgraded_connections_leave_descriptors_to_the_node_and_to_calls", folder.path());
 
-    let mut sockets = Vec::from_iter((0..260).map(|_| ask(port, SOCKET, "")));
-    sockets.retain(|(_, head)| head.contains("101 Switching"));
+    let attempts = (0..260).map(|_| ask(port, SOCKET, ""));
+    let sockets = Vec::from_iter(attempts.filter(|(_, head)| head.contains("101 Switching")));
     assert!((144..192).contains(&sockets.len()), "{} are upgraded", sockets.len());
     server.send("count").unwrap();
     let free = number_after(&mut server, "free ");
