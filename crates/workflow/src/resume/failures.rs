@@ -282,7 +282,8 @@ impl<'f> Search<'f> {
             return Ok(false);
         }
         if self.is_cause(&failed) {
-            return Ok(true);
+            // The operator may have kept the timeout that has dropped it.
+            return Ok(!(is_operation && last.is_dropped() && self.found.handled.contains(&last.end)));
         }
         let Some(fallback) = self.fallbacks(failed, level).next() else {
             // Nothing rests on it, so either answer is safe. It stays if the function has gone on from it.
