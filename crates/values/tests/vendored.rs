@@ -7,13 +7,15 @@ use std::path::Path;
 use std::process::Command;
 
 use rust_decimal::Decimal;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use values::cbor::{Form, encode_sorted, encode_unread};
 
-#[derive(Serialize)]
+/// Only a type with room for a `String` gets marks.
+#[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum Price {
     Amount(Decimal),
+    Text(String),
 }
 
 #[tier::slow]
@@ -67,6 +69,7 @@ const PROGRAM: &str = r#"
 #[serde(untagged)]
 enum Price {
     Amount(rust_decimal::Decimal),
+    Text(String),
 }
 
 fn main() {
