@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use tokio::time::Instant;
 
 /// Logs once when a node's replicas have not answered for some seconds, and once when they answer again.

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use crate::doubt::{Admission, Doubt};
 use crate::raft::{AnyMachine, AnyTransport, Driver};

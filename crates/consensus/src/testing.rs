@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 

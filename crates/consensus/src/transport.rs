@@ -1,6 +1,6 @@
 //! The messages between replicas, and the contract of their transport.
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use genserver::{Addr, Broadcast, CastFailure, GenServer, Incarnation, System, Wire};
-use netkernel::{ByteStream, CallError, Executed, NameError, NodeId, Refusal, ServerName};
+use netcore::{ByteStream, CallError, Executed, NameError, NodeId, Refusal, ServerName};
 use thiserror::Error;
 
 use crate::groups::Delivery;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use genserver::Broadcast;
-use netkernel::{ByteStream, Executed, NodeId, Refusal, Responder, ServerName, host};
+use netcore::{ByteStream, Executed, NodeId, Refusal, Responder, ServerName, host};
 
 use crate::shared::Shared;
 use crate::subscription::{Subscriber, is_subscriber};

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use genserver::{Addr, Broadcast, CastFailure, GenServer, LocalAddr, System, Wire};
-use netkernel::{CallError, Dispatch, NameError, NodeId, ServerName};
+use netcore::{CallError, Dispatch, NameError, NodeId, ServerName};
 use thiserror::Error;
 use tokio_util::sync::DropGuard;
 

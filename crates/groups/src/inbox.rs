@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use genserver::Broadcast;
-use netkernel::{Dispatch, Peer, Refusal, Responder, Role, ServerName};
+use netcore::{Dispatch, Peer, Refusal, Responder, Role, ServerName};
 
 use crate::gateway;
 use crate::proto::News;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use genserver::{Broadcast, Wire};
-use netkernel::{ServerName, host};
+use netcore::{ServerName, host};
 use thiserror::Error;
 use tokio::sync::Notify;
 

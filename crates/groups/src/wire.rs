@@ -1,7 +1,7 @@
 //! The wire format: calls to the system server `$groups`, and their replies.
 
 use bytes::Bytes;
-use netkernel::{NodeId, ServerName};
+use netcore::{NodeId, ServerName};
 use serde::{Deserialize, Serialize};
 
 use crate::proto::News;

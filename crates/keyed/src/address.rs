@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use genserver::{CallError, Exit, GenServer, HandleCall, HandleCast, Prepared, Request, Stage, System, Wire};
-use netkernel::{NodeId, ServerName};
+use netcore::{NodeId, ServerName};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::time::Instant;

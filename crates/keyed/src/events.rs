@@ -1,7 +1,7 @@
 //! The events of keyed servers.
 
 use genserver::Exit;
-use netkernel::NodeId;
+use netcore::NodeId;
 use thiserror::Error;
 use tokio::sync::broadcast;
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use genserver::Exit;
-use netkernel::Refusal;
+use netcore::Refusal;
 use tokio::time::Instant;
 
 use crate::events::Event;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use genserver::signature::{Mismatch, Signature};
 use genserver::{Exit, GenServer, LocalAddr, Resources, ServerInfo, System, Undecoded, Wire};
-use netkernel::BoxFuture;
+use netcore::BoxFuture;
 use tokio::sync::oneshot;
 
 use crate::keeper::under_lock;

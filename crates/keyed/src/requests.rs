@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use genserver::{CallError, Prepared, ReplyTo, Request as Call, System, Wire};
-use netkernel::NodeId;
+use netcore::NodeId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;

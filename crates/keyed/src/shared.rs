@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockRea
 use std::time::Duration;
 
 use genserver::{Exit, System, Undecoded};
-use netkernel::host::watch;
-use netkernel::{NodeId, Refusal};
+use netcore::host::watch;
+use netcore::{NodeId, Refusal};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast};
 use tokio::time::Instant;
 

@@ -12,7 +12,7 @@
 use bytes::Bytes;
 use genserver::signature::Signature;
 use genserver::{Request as Call, Undecoded, Wire};
-use netkernel::{NodeId, Responder, ServerName};
+use netcore::{NodeId, Responder, ServerName};
 use serde::{Deserialize, Serialize};
 
 use crate::key::Key;

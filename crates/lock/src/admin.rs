@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use netkernel::{NodeId, ServerName};
+use netcore::{NodeId, ServerName};
 
 use crate::error::{ReleaseError, ReplaceError, SetVotersError, Unavailable};
 use crate::proto::{Outcome, Token};

@@ -5,7 +5,7 @@ use std::fmt;
 use std::io;
 use std::time::Duration;
 
-use netkernel::{NameError, NodeId};
+use netcore::{NameError, NodeId};
 use thiserror::Error;
 
 use crate::proto::Kind;

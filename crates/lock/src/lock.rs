@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use netkernel::{ServerName, host};
+use netcore::{ServerName, host};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::{LockError, ReleaseError, Unavailable};

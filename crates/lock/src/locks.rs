@@ -4,8 +4,8 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use netkernel::NodeId;
-use netkernel::host::Tasks;
+use netcore::NodeId;
+use netcore::host::Tasks;
 
 use crate::error::{ReleaseError, ReplaceError, SetVotersError, Unavailable};
 use crate::events::Events;

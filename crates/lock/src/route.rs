@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::statistics::Subject;
-use netkernel::{CallError, Net, NodeId, PeerStatus, Role, ServerName, host};
+use netcore::statistics::Subject;
+use netcore::{CallError, Net, NodeId, PeerStatus, Role, ServerName, host};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

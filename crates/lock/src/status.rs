@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The locks of a cluster, as their leader knows them.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use netkernel::{NameError, NodeId};
+use netcore::{NameError, NodeId};
 use thiserror::Error;
 
 /// The nodes that vote on locks: three or five, or one for a single node.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use netkernel::{NodeId, ServerName};
+use netcore::{NodeId, ServerName};
 use serde::{Deserialize, Serialize};
 
 use crate::proto::{Ask, Command, Grant, Outcome, RequestId, SessionId, Token};

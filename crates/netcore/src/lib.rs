@@ -18,8 +18,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! This crate has no sockets and no cryptography. `gossip` and `genserver` run on any [`Net`]. `netkernel` implements one, an
-//! encrypted mesh, and re-exports these items. Where this documentation mentions a kernel or its settings, it describes that mesh.
+//! This crate has no sockets and no cryptography. Gossip, gen_servers, groups, tables and locks run on any [`Net`]. `netkernel`
+//! implements one, an encrypted mesh, and re-exports these items. Where this documentation mentions a kernel or its
+//! settings, it describes that mesh.
 //!
 //! # Module map
 //!

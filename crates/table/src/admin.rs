@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use netkernel::{CallError, NodeId};
+use netcore::{CallError, NodeId};
 use tokio::task::JoinSet;
 
 use crate::catalog::{BYTES_MAX, ENTRIES_MAX, Synced, lacks_catalog};

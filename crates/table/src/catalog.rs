@@ -13,8 +13,8 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use genserver::{Locate, System};
-use netkernel::host::{self, watch};
-use netkernel::{CallError, NodeId, Refusal, Responder, Role};
+use netcore::host::{self, watch};
+use netcore::{CallError, NodeId, Refusal, Responder, Role};
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 

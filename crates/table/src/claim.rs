@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::Executed;
+use netcore::Executed;
 
 use crate::error::TableError;
 use crate::key::Key;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use tokio::task::JoinSet;
 use xxhash_rust::xxh3::xxh3_64;
 

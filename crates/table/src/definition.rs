@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use netkernel::{NodeId, ServerName};
+use netcore::{NodeId, ServerName};
 use serde::{Deserialize, Serialize};
 
 use crate::settings::Settings;

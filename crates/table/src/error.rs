@@ -1,6 +1,6 @@
 //! The errors of tables. Each says what happened to the data.
 
-use netkernel::{CallError, Executed, NodeId};
+use netcore::{CallError, Executed, NodeId};
 use thiserror::Error;
 
 use crate::key::KeyError;

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use netkernel::host;
+use netcore::host;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 

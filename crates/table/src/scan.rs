@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use tokio::task::JoinSet;
 
 use crate::error::TableError;

@@ -1,6 +1,6 @@
 //! The session events that a table needs.
 
-use netkernel::{NodeId, PeerEvent, PeerEvents, Role};
+use netcore::{NodeId, PeerEvent, PeerEvents, Role};
 
 /// A change of a session with another node.
 pub(crate) enum Session {

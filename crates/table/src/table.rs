@@ -315,7 +315,7 @@ mod tests {
     use crate::proto::Failure;
     use crate::raw::ReplicaSets;
 
-    struct Here(netkernel::NodeId);
+    struct Here(netcore::NodeId);
 
     impl Locate for Here {
         fn locate(&self, _key: &[u8], _count: usize) -> Located {

@@ -32,7 +32,7 @@ impl Watchers {
     pub(crate) fn poll(&mut self, watch: Watch, caller: Caller, now: Instant, outbox: &mut Outbox) {
         let is_new = !self.0.contains_key(&watch.id);
         if is_new && self.0.len() >= WATCHERS_MAX {
-            return caller.responder.refuse(netkernel::Refusal::Overloaded);
+            return caller.responder.refuse(netcore::Refusal::Overloaded);
         }
         let watcher = self.0.entry(watch.id).or_insert_with(|| Watcher {
             prefix: watch.prefix,

@@ -5,7 +5,7 @@
 //! casts, calls and replies begins with an [`Envelope`]. A call or reply with values ends with their [signatures](crate::proto::signed).
 
 use bytes::Bytes;
-use netkernel::ServerName;
+use netcore::ServerName;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Definitions;

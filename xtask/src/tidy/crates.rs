@@ -28,7 +28,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("clusterluck-sim", &["clusterluck-storage", "clusterluck-netcore", "clusterluck-netkernel"]),
-    ("clusterluck-consensus", &["clusterluck-netkernel"]),
+    ("clusterluck-consensus", &["clusterluck-netcore"]),
     ("clusterluck-values", &["clusterluck-netcore"]),
     (
         "clusterluck-genserver",
@@ -44,10 +44,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "clusterluck-storage",
         ],
     ),
-    ("clusterluck-keyed", &["clusterluck-netkernel", "clusterluck-genserver", "clusterluck-sim"]),
+    ("clusterluck-keyed", &["clusterluck-netcore", "clusterluck-genserver", "clusterluck-sim"]),
     (
         "clusterluck-lock",
-        &["clusterluck-storage", "clusterluck-netkernel", "clusterluck-consensus", "clusterluck-sim"],
+        &["clusterluck-storage", "clusterluck-netcore", "clusterluck-consensus", "clusterluck-sim"],
     ),
     (
         "clusterluck-shards",
@@ -83,7 +83,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "clusterluck-workflow",
         ],
     ),
-    ("clusterluck-groups", &["clusterluck-netkernel", "clusterluck-genserver"]),
+    ("clusterluck-groups", &["clusterluck-netcore", "clusterluck-genserver"]),
     (
         "clusterluck-routing",
         &["clusterluck-netkernel", "clusterluck-gossip", "clusterluck-keyed", "clusterluck-control"],
@@ -112,7 +112,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "clusterluck-values",
             "clusterluck-vclock",
             "clusterluck-storage",
-            "clusterluck-netkernel",
+            "clusterluck-netcore",
             "clusterluck-genserver",
             "clusterluck-sim",
         ],

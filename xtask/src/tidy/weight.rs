@@ -8,7 +8,15 @@ use super::repo::{Breach, Repo};
 use crate::cargo;
 
 /// How many crates each may build on Linux with its default features, itself included.
-const LIMITS: [(&str, usize); 2] = [("genserver", 37), ("gossip", 45)];
+const LIMITS: [(&str, usize); 7] = [
+    ("genserver", 37),
+    ("gossip", 45),
+    ("keyed", 40),
+    ("groups", 40),
+    ("table", 51),
+    ("consensus", 69),
+    ("lock", 78),
+];
 
 pub(super) fn check(repo: &Repo) -> Vec<Breach> {
     let Some(metadata) = &repo.metadata else { return Vec::new() };

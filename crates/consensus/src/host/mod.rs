@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use netkernel::{NodeId, host};
+use netcore::{NodeId, host};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 

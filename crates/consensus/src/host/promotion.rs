@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::Host;
 use crate::{Error, ReplicaId, StateMachine, Status};

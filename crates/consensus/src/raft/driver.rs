@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::NodeId;
-use netkernel::host::{self, watch};
+use netcore::NodeId;
+use netcore::host::{self, watch};
 use openraft::errors::{
     ChangeMembershipError, ClientWriteError, Fatal, ForwardReason, LinearizableReadError, RaftError,
 };

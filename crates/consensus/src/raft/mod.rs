@@ -15,8 +15,8 @@ use std::any::Any;
 use std::fmt;
 
 use bytes::Bytes;
-use netkernel::NodeId;
-use netkernel::host::watch;
+use netcore::NodeId;
+use netcore::host::watch;
 use openraft::SnapshotPolicy;
 
 pub(crate) use self::driver::Driver;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
-use netkernel::NodeId;
-use netkernel::host::{self, watch};
+use netcore::NodeId;
+use netcore::host::{self, watch};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 use openraft::raft::{

@@ -10,7 +10,7 @@ use consensus::{
     Applied, BoxFuture, Config, Entry, MemoryLog, Replica, ReplicaId, Request, Response, Role, Snapshot,
     StateMachine, Transport, Unreachable, Vote,
 };
-use netkernel::NodeId;
+use netcore::NodeId;
 use serde::Deserialize;
 
 #[derive(Deserialize)]

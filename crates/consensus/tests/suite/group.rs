@@ -10,7 +10,7 @@ use consensus::{
     Applied, BoxFuture, Config, Entry, Error, Log, Membership, MemoryLog, Payload, Position, Pressure,
     Replica, ReplicaId, Request, Response, Snapshot, StateMachine, Term, Transport, Unreachable, Vote,
 };
-use netkernel::NodeId;
+use netcore::NodeId;
 use tokio::time::sleep;
 
 pub(crate) const A: ReplicaId = ReplicaId(1);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use netkernel::{Incarnation, NodeId, ServerName};
+use netcore::{Incarnation, NodeId, ServerName};
 
 use super::members::{Change, Instance, ListFull, Member, Members, News, Scope};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
-use netkernel::{Incarnation, ServerName};
+use netcore::{Incarnation, ServerName};
 use sim::Seeds;
 use sim::cores::{Environment, Link, Network, id};
 

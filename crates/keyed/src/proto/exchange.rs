@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::keys::{Backup, KeyState, Phase};
 use super::machine::Machine;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::ports::{Epoch, Mark};
 use crate::key::Key;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::agreement::Agreement;
 use super::directory::{Directory, Receipts};

@@ -1,7 +1,7 @@
 //! The inputs and outputs of the machine.
 
 use bytes::Bytes;
-use netkernel::NodeId;
+use netcore::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::key::Key;

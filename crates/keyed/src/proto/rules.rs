@@ -31,7 +31,7 @@ pub enum Rule {
 pub(crate) type Rules = sim::Rules<Rule>;
 
 #[cfg(not(feature = "sim"))]
-pub(crate) type Rules = netkernel::host::AllRules;
+pub(crate) type Rules = netcore::host::AllRules;
 
 #[cfg(feature = "sim")]
 impl Rule {

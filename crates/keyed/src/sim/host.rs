@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use sim::cores::{Link, id, ix};
 
 use super::oracle::{CallId, Done, decode, encode};

@@ -1,6 +1,6 @@
 //! The keys that each simulated node owns.
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use sim::Random;
 use sim::cores::ix;
 

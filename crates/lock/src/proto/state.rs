@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use netkernel::{NodeId, ServerName};
+use netcore::{NodeId, ServerName};
 use serde::{Deserialize, Serialize};
 
 use super::names::{Kind, Mode, RequestId, SessionId, Token};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use netkernel::ServerName;
+use netcore::ServerName;
 
 use super::leases::holders_time;
 use super::names::{RequestId, Token};

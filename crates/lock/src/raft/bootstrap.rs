@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use consensus::{Log, ReplicaId, Role};
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::changes::CHANGE_TIMEOUT;
 use super::recovery::survey;

@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use consensus::{Error, ReplicaId, Role};
-use netkernel::{Net, NodeId};
+use netcore::{Net, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::recovery::survey;

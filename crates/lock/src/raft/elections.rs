@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consensus::{Config, Host, Replica, ReplicaId, Role, Status};
-use netkernel::NodeId;
+use netcore::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::state::VoterState;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consensus::{Applied, Entry, Membership, ReplicaId, Request, Response, Term, Vote};
-use netkernel::NodeId;
+use netcore::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::proto::Command;

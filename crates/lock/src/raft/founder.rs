@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use netkernel::{NodeId, PeerEvent, Role};
+use netcore::{NodeId, PeerEvent, Role};
 use tokio::time::{Instant, timeout_at};
 
 use super::recovery::{Silence, Survey, survey};

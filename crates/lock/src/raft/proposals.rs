@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use netkernel::{Refusal, Responder, host};
+use netcore::{Refusal, Responder, host};
 use tokio::sync::mpsc;
 
 use super::voter::Voter;

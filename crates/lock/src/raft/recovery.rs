@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use consensus::{Applied, Log, Membership, ReplicaId, Snapshot, Term, Transport, Vote};
-use netkernel::{CallError, Net, NodeId, Refusal, host};
+use netcore::{CallError, Net, NodeId, Refusal, host};
 use serde::{Deserialize, Serialize};
 
 use super::bootstrap::ANSWERED_WITHIN;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::{NodeId, ServerName};
+use netcore::{NodeId, ServerName};
 
 use super::voter::Voter;
 use crate::proto::{Kind, Line, State, Token, Waiter};

@@ -7,8 +7,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use consensus::Reopening;
-use netkernel::host::{self, Tasks};
-use netkernel::{Net, NodeId};
+use netcore::host::{self, Tasks};
+use netcore::{Net, NodeId};
 use tokio::time::timeout;
 
 use super::{Timing, Voter};

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use netkernel::ServerName;
+use netcore::ServerName;
 use sim::Random;
 
 use crate::proto::{Ask, Asked, Command, Grant, Mode, Outcome, RequestId, Rules, SessionId, Tenure, Token};
@@ -106,7 +106,7 @@ impl Holder {
         let Some((session, tenure)) = &mut self.session else {
             if now >= self.renewed_at + 1_000_000 || self.renewed_at == 0 {
                 self.renewed_at = now;
-                let node = netkernel::NodeId::new("n").expect("a short name");
+                let node = netcore::NodeId::new("n").expect("a short name");
                 let lease_ms = u64::try_from(LEASE.as_millis()).expect("some seconds");
                 let open = Command::Open { session: fresh, node, lease_ms };
                 deeds.push(Action::Send(Query::Do(open, clock)));

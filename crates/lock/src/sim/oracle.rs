@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use netkernel::ServerName;
+use netcore::ServerName;
 
 use crate::proto::{Mode, RequestId, SessionId, State, Token, Waiter};
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use netkernel::ServerName;
+use netcore::ServerName;
 use sim::Random;
 use sim::cores::Environment;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::{Catalog, Synced, locked};
 use crate::definition::Definition;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::Definitions;
 use crate::definition::Definition;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::{BoxFuture, CallError, NodeId, Refusal};
+use netcore::{BoxFuture, CallError, NodeId, Refusal};
 
 use crate::raw::Raw;
 use crate::wire::{Opened, overview};

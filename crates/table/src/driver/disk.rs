@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use netkernel::host;
+use netcore::host;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

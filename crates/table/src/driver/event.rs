@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use netkernel::{NodeId, Refusal};
+use netcore::{NodeId, Refusal};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::health::Health;

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::machine::Machine;
 use super::messages::Message;

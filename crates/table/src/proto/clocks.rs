@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::exchange::{Pulled, RETRY_AFTER};
 use super::machine::Machine;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::clocks::CLOCK;
 use super::machine::Machine;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::clocks::ExpiryClock;

@@ -1,6 +1,6 @@
 //! The messages between the machines of a table.
 
-use netkernel::NodeId;
+use netcore::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::placement::Holding;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::{Executed, NodeId};
+use netcore::{Executed, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 

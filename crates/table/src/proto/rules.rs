@@ -72,7 +72,7 @@ impl Default for Limits {
 pub(crate) type Rules = sim::Rules<Rule>;
 
 #[cfg(not(feature = "sim"))]
-pub(crate) type Rules = netkernel::host::AllRules;
+pub(crate) type Rules = netcore::host::AllRules;
 
 #[cfg(feature = "sim")]
 impl Rule {

@@ -1,6 +1,6 @@
 //! The other side of a request: a replica that a coordinator reads from or writes to.
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::machine::Machine;
 use super::messages::{Message, Page};

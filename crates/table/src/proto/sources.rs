@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::placement::ReplicaSet;
 use super::siblings::CopyId;

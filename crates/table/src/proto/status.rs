@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::machine::Machine;
 use super::ports::Copies;

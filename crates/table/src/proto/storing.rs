@@ -1,7 +1,7 @@
 //! Group commit: the steps that arrive while one batch is being stored form the next.
 
 use bytes::Bytes;
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::container::{Changes, Draft};
 use super::exchange::Pulled;

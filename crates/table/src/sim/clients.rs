@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::Executed;
+use netcore::Executed;
 
 use super::oracle::{Outcome, Read, Replaces, ValueId, Write};
 use super::rebalancing::Origin;

@@ -1,7 +1,7 @@
 //! A voter's file after a power loss at any step.
 
 use consensus::{Applied, Membership, Payload, Term, Vote};
-use netkernel::NodeId;
+use netcore::NodeId;
 use storage::sim;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Each violation is detected.
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::*;
 use crate::proto::{Ask, Command};
