@@ -10,6 +10,7 @@ mod examples;
 mod matrix;
 mod no_std;
 mod projects;
+mod publish;
 mod python;
 mod release;
 mod released;
@@ -41,6 +42,8 @@ enum Command {
         /// Only these steps, such as `version publish`
         steps: Vec<String>,
     },
+    /// Upload the crates of the last commit to a registry. It waits for rate limits, and resumes when it is run again
+    Publish(publish::Arguments),
     /// Build the READMEs' programs as new projects from the packaged crates, and install the command line
     Projects {
         /// Those of every crate and of the tutorial, as for a release
@@ -97,6 +100,7 @@ fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Ci(arguments) => ci::run(&root, &arguments),
         Command::Release { steps } => release::run(&root, &steps),
+        Command::Publish(arguments) => publish::run(&root, &arguments),
         Command::Projects { all: false } => projects::run(&root, Scope::Gate),
         Command::Projects { all: true } => projects::run(&root, Scope::Release),
         Command::Matrix => steps::run(matrix::steps(&root, Scope::Release)),

@@ -32,8 +32,9 @@ pub(crate) fn run(root: &Path, chosen: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// The tree is committed, and all its packages have one new version.
+/// The tree is committed, and all its packages have one new version and the address of their repository.
 fn version(root: &Path) -> Result<Outcome> {
+    crate::publish::repository(root)?;
     let status = Command::new("git").current_dir(root).args(["status", "--porcelain"]).output()?;
     ensure!(status.status.success() && status.stdout.is_empty(), "the tree has uncommitted changes");
     is_new(VERSION, &fs::read_to_string(root.join(CHANGELOG))?)?;

@@ -137,6 +137,9 @@ pub(super) fn check(repo: &Repo) -> Vec<Breach> {
             ));
         }
         let is_published = package.publish.as_ref().is_none_or(|registries| !registries.is_empty());
+        if is_published && !manifest.text.contains("repository.workspace = true") {
+            breaches.push(manifest.breach(1, "add `repository.workspace = true`"));
+        }
         let folder = manifest.path.trim_end_matches("Cargo.toml");
         for name in PUBLISHED_WITH.iter().filter(|_| is_published) {
             if !repo.paths.contains(&format!("{folder}{name}")) {
