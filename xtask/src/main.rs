@@ -44,7 +44,7 @@ enum Command {
     },
     /// Upload the crates of the last commit to a registry. It waits for rate limits, and resumes when it is run again
     Publish(publish::Arguments),
-    /// Build the READMEs' programs as new projects from the packaged crates, and install the command line
+    /// Build the READMEs' programs as new projects from the packaged crates, install the command line, and run the project of `clusterluck new`
     Projects {
         /// Those of every crate and of the tutorial, as for a release
         #[arg(long)]

@@ -8,8 +8,11 @@
 //!                     /clusterluck/crates/*   the packages
 //!                     /<project>
 //!            /git/<project>
+//!            /new/shop                        what `clusterluck new` writes
 //!            /target
 //! ```
+
+mod new;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,7 +38,9 @@ pub(crate) fn run(root: &Path, scope: Scope) -> Result<()> {
         outcomes.push(user.follow(page, source).with_context(|| page.display().to_string()));
     }
     outcomes.push(user.follow(Path::new(UMBRELLA), Source::Git).context("the umbrella from a git URL"));
-    outcomes.push(user.install_command_line());
+    outcomes.push(user.install_command_line().and_then(|program| {
+        new::check(root, &program, user.home.path()).context("the project of `clusterluck new`")
+    }));
     let failures: Vec<String> =
         outcomes.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
@@ -139,12 +144,14 @@ impl User<'_> {
     }
 
     /// Without `--locked`, which users forget. `--debug` only saves time.
-    fn install_command_line(&self) -> Result<()> {
+    fn install_command_line(&self) -> Result<PathBuf> {
         let home = self.home.path();
         let mut install = self.cargo(home);
         install.args(["install", "--debug", "--root", ".", "--path"]).arg(self.root.join("crates/cli"));
         cargo::run(&mut install)?;
-        cargo::run(Command::new(home.join("bin/clusterluck")).arg("--version"))
+        let program = home.join("bin/clusterluck");
+        cargo::run(Command::new(&program).arg("--version"))?;
+        Ok(program)
     }
 
     fn folder(&self, source: Source) -> PathBuf {

@@ -12,6 +12,7 @@ use clusterluck::netkernel::input::variable;
 use crate::args::{OUTPUT, Options};
 use crate::commands::completions::{Completions, Man};
 use crate::commands::cookie::CookieCommand;
+use crate::commands::new::New;
 use crate::commands::start::Start;
 use crate::commands::{LOCAL_HELP, NodeCommand};
 use crate::demo::Demo;
@@ -35,6 +36,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     #[command(flatten)]
     Node(NodeCommand),
+    /// Create a Rust project with a server, a workflow, HTTP routes and tests
+    New(New),
     /// Run a node with an `echo` server, until interrupted
     Start(Box<Start>),
     /// Form a cluster of five nodes, break it and watch it heal

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! clusterluck demo                          five nodes, one killed, all in one command
+//! clusterluck new shop                      a project that runs and tests at once
 //! clusterluck start n1                      a node on 127.0.0.1:7022, with a cookie made for this user
 //! clusterluck inspect                       what its ring looks like
 //! clusterluck start n2 --listen 127.0.0.1:7023 --meet 127.0.0.1:7022
@@ -11,7 +12,7 @@
 //! clusterluck --json members | jq           for programs
 //! ```
 //!
-//! One node's control server executes every command except `start`, `demo` and those that only print. The cookie
+//! One node's control server executes every command except `new`, `start`, `demo` and those that only print. The cookie
 //! authenticates the session. The answer is printed as text on a terminal, and as one JSON document otherwise.
 //!
 //! It is not a monitor, and keeps no state. Two runs share only the user's cookie file.
@@ -126,6 +127,7 @@ fn run(cli: Cli, format: Format) -> Result<()> {
             clusterluck::netkernel::open_files::raise_limit();
             on(runtime(Builder::new_current_thread())?, proxy.run(options, format))
         }
+        Some(Command::New(new)) => new.run()?.print(format),
         Some(Command::Cookie(command)) => command.run(options)?.print(format),
         Some(Command::Completions(completions)) => completions.run(Cli::command()),
         Some(Command::Man(man)) => man.run(Cli::command()),

@@ -13,7 +13,7 @@ use crate::commands::durable::documents as durable;
 use crate::commands::table::documents as table;
 use crate::commands::workflow::documents as workflow;
 use crate::commands::{
-    bench, cookie, doctor, groups, info, inspect, keys, locks, members, membership, metrics, ok_to_stop,
+    bench, cookie, doctor, groups, info, inspect, keys, locks, members, membership, metrics, new, ok_to_stop,
     owner, ring, send, servers, start, top, ui, watch, why,
 };
 use crate::render::json::{Failure, Node};
@@ -59,6 +59,7 @@ fn generated() -> BTreeMap<String, String> {
         "locks", "locks: voters, holders and waiters": locks::Document;
         "members", "members: the details of each member, by id": Vec<members::Member>;
         "metrics", "metrics: the node's metrics": Vec<metrics::Document>;
+        "new", "new: the project's folder and files, and where it gets Clusterluck from": new::Document;
         "nodes", "nodes: the members' addresses, by id": Vec<Node>;
         "ok-to-stop", "ok-to-stop: whether data or a quorum depends on these members": ok_to_stop::Document;
         "owner", "owner: the replicas of a key, the owner first; last, any node that has yet to hand off the key's keyed servers":

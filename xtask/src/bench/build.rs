@@ -44,6 +44,8 @@ enum Part {
     Program,
     /// The tutorial's simulation test, in a project of its own
     Tutorial,
+    /// The project of `clusterluck new`: its first build, and two edits
+    New,
     /// The lines of Rust
     Lines,
 }
@@ -89,6 +91,7 @@ impl Bench {
             Part::Edit => self.edit(),
             Part::Program => self.program(),
             Part::Tutorial => self.tutorial(),
+            Part::New => self.new_project(),
             Part::Lines => self.lines(),
         };
         let removed = fs::remove_dir_all(&self.scratch).context("removing the target folder");
@@ -147,6 +150,23 @@ impl Bench {
         let package = self.package("counters", dependencies, program)?;
         self.row("the tutorial: building its test", &self.time(&package, "test --no-run")?);
         self.row("the tutorial: its simulation test, in the dev profile", &self.time(&package, "test")?);
+        Ok(())
+    }
+
+    /// The build of the command line is not timed.
+    fn new_project(&mut self) -> Result<()> {
+        let project = self.scratch.join("shop");
+        cargo::run(cargo(&self.tree).args(["run", "--quiet", "--", "new"]).arg(&project))?;
+        cargo::run(cargo(&project).arg("fetch"))?;
+        self.row("a new project: `cargo build`", &self.time(&project, "build")?);
+        self.row("its binary", &megabytes(fs::metadata(self.target().join("debug/shop"))?.len()));
+        for (place, file, old, new) in EDITS {
+            let source = fs::read_to_string(project.join(file))?;
+            ensure!(source.contains(old), "{file} has no `{old}`");
+            fs::write(project.join(file), source.replace(old, new))?;
+            self.row(&format!("one line in {place}"), &self.time(&project, "build")?);
+        }
+        self.row("then `cargo test`", &self.time(&project, "test")?);
         Ok(())
     }
 
@@ -285,6 +305,12 @@ fn megabytes(bytes: u64) -> String {
 
 /// Long enough for the first rounds of gossip to have touched their code.
 const IDLE: Duration = Duration::from_secs(5);
+
+/// Each has its place, its file, and the old and the new text.
+const EDITS: [(&str, &str, &str, &str); 2] = [
+    ("a handler", "src/product.rs", "self.stock = rest;", "self.stock = rest.min(1 << 40);"),
+    ("a workflow", "src/order.rs", "\"reserve\"", "\"take\""),
+];
 
 const TUTORIAL_PATH: &str = r#""../clusterluck/crates/clusterluck""#;
 

@@ -16,6 +16,7 @@ mod lookup;
 pub(crate) mod members;
 pub(crate) mod membership;
 pub(crate) mod metrics;
+pub(crate) mod new;
 pub(crate) mod ok_to_stop;
 pub(crate) mod owner;
 pub(crate) mod ring;

@@ -34,6 +34,7 @@ mod locks;
 mod metrics;
 mod mounts;
 mod names;
+mod new;
 mod node;
 mod operations;
 mod partitions;

@@ -1,0 +1,63 @@
+//! The project of `clusterluck new`, with its own profiles and without a lock file: its lints, its tests and its README's requests.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use testkit::Process;
+
+use crate::cargo::{self, cargo};
+
+/// `program` is the command line, which was installed from the checkout `root`.
+pub(super) fn check(root: &Path, program: &Path, home: &Path) -> Result<()> {
+    let project = home.join("new/shop");
+    cargo::run(Command::new(program).arg("new").arg(&project))?;
+    let source = fs::read_to_string(project.join("Cargo.toml"))?;
+    let checkout = root.file_name().context("the checkout has a name")?.to_string_lossy();
+    ensure!(source.contains(&format!("{checkout}/crates/clusterluck")), "it has another source:\n{source}");
+    // As a wrapper, clippy needs no second build of the dependencies.
+    for words in
+        ["fmt --check", "rustc --quiet --profile test -- -D warnings", "test --quiet", "build --quiet"]
+    {
+        let mut command = cargo(&project);
+        command.env_remove("CARGO_TARGET_DIR").env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+        cargo::run(command.args(words.split(' ')))?;
+    }
+    let mut command = Command::new(project.join("target/debug/shop"));
+    command.current_dir(&project).env("XDG_CONFIG_HOME", home.join("config"));
+    let mut node = Process::spawn(command.env("HTTP_LISTEN", ANY_PORT).env("CLUSTERLUCK_LISTEN", ANY_PORT))?;
+    let line = node.line()?;
+    let address = line.strip_prefix("serving http://").and_then(|rest| rest.strip_suffix("/api"));
+    replay(&fs::read_to_string(project.join("README.md"))?, address.with_context(|| line.clone())?)?;
+    node.signal(testkit::Signal::TERM)?;
+    Ok(node.wait()?)
+}
+
+/// Sends the requests of a page to `address`, and fails unless they print what it shows.
+fn replay(page: &str, address: &str) -> Result<()> {
+    let block = page.split_once("```console\n$ ").and_then(|(_, rest)| rest.split_once("\n```"));
+    for exchange in block.context("the README has no requests")?.0.split("\n$ ") {
+        let (request, shown) = exchange.split_once('\n').unwrap_or((exchange, ""));
+        let mut shell = Command::new("sh");
+        shell.env("no_proxy", "*").arg("-c").arg(request.replace("localhost:8000", address));
+        let printed = testkit::output(&mut shell)?;
+        println!("$ {request}\n{printed}");
+        ensure!(printed.trim() == shown, "`{request}` has printed `{printed}`, and not `{shown}`");
+    }
+    Ok(())
+}
+
+const ANY_PORT: &str = "127.0.0.1:0";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_answer_than_the_page_shows_fails() {
+        let page = "```console\n$ true\n$ echo localhost:8000\nhere\n```\n";
+        assert!(replay(page, "here").is_ok());
+        assert!(replay(page, "there").is_err());
+    }
+}
