@@ -117,7 +117,7 @@ impl Upload<'_> {
             }
             match REASONS_TO_WAIT.iter().find_map(|reason| log.lines().find(|line| line.contains(reason))) {
                 Some(line) => {
-                    println!("{} waits for {} s: {}", package.name, RETRY_AFTER.as_secs(), line.trim())
+                    println!("{} waits for {} s: {}", package.name, RETRY_AFTER.as_secs(), line.trim());
                 }
                 None if output.status.success() => return Ok("is published"),
                 None => bail!("cargo has failed:\n{log}"),

@@ -31,7 +31,7 @@ pub(super) fn check(root: &Path, program: &Path, home: &Path) -> Result<()> {
     let address = line.strip_prefix("serving http://").and_then(|rest| rest.strip_suffix("/api"));
     replay(&fs::read_to_string(project.join("README.md"))?, address.with_context(|| line.clone())?)?;
     node.signal(testkit::Signal::TERM)?;
-    Ok(node.wait()?)
+    node.wait()
 }
 
 /// Sends the requests of a page to `address`, and fails unless they print what it shows.
