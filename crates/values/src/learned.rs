@@ -38,7 +38,6 @@ pub(crate) enum Reader {
     Number(&'static str),
     Decimal,
     /// `serde_json::Value`
-    #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "it is not asked without serde_json"))]
     AnyJson,
     FieldName,
     VariantName,
