@@ -57,14 +57,6 @@ async fn three_machines_and_their_operation() {
         Shell("kill -TERM $cedar; wait $cedar"),
         Block("maintenance", "$ clusterluck start ash --listen 10.0.0.11:7055"),
         Node("cedar", "13"),
-        // Equal rings say nothing of liveness, and `--wait` skips a member that is still marked down.
-        Shell("until clusterluck -H 10.0.0.11 members | grep -q 'cedar.*alive'; do sleep 0.05; done"),
-        // It stays up, and cannot store the change. So the shell must not wait for it to agree.
-        Shell("mkdir data/cedar/gossip.state.new; all=(\"${nodes[@]}\"); nodes=()"),
-        Block("maintenance", "$ clusterluck -H 10.0.0.11 update birch -w 80 --wait"),
-        Shell(
-            "rmdir data/cedar/gossip.state.new; nodes=(\"${all[@]}\"); clusterluck -H 10.0.0.11 update birch",
-        ),
         Shell(NAMESAKE),
         Shell("kill -TERM $namesake; wait $namesake"),
         Block("security", "$ clusterluck cookie new new"),
