@@ -51,8 +51,12 @@ async fn what_a_killed_node_held_is_at_the_others_and_on_its_disk() {
     // A scan makes a thousand requests, which takes its time on a busy machine.
     let all = cedar.data(&["table", "people", "scan", "--timeout", "60s"]).await;
     assert_eq!(all, ada);
-    let info = cedar.data(&["info"]).await;
-    assert_eq!((&info["tables"][0]["type"], &info["tables"][0]["keys"]), (&json!("json"), &json!(2)));
+    // The statistics of a table are up to a second old.
+    eventually("the removed key is not counted", async || {
+        cedar.data(&["info"]).await["tables"][0]["keys"] == 2
+    })
+    .await;
+    assert_eq!(cedar.data(&["info"]).await["tables"][0]["type"], "json");
     let servers = cedar.data(&["servers"]).await;
     let people = servers.as_array().unwrap().iter().find(|server| server["name"] == "people").unwrap();
     assert_eq!(people["table"]["keys"], 2, "{servers}");
