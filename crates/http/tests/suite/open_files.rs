@@ -126,5 +126,25 @@ fn upgraded_connections_leave_descriptors_to_the_node_and_to_calls() {
     assert!(head.contains("200 OK"), "{head}");
 }
 
+#[test]
+fn requests_that_never_end_their_head_make_room_for_calls() {
+    if let Ok(folder) = std::env::var(FOLDER) {
+        return serve(&folder);
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let (_server, port) = start("requests_that_never_end_their_head_make_room_for_calls", folder.path());
+
+    let stalled = Vec::from_iter((0..260).map(|_| {
+        let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        socket.write_all(b"GET /nothing HTTP/1.1\r\nhost:").unwrap();
+        socket
+    }));
+    let (_, head) = ask(port, "POST /servers/accounts/ada/add", r#"{"amount": "1", "note": "paid"}"#);
+    assert!(head.contains("200 OK"), "{head}");
+    let mut answer = String::new();
+    (&stalled[0]).read_to_string(&mut answer).unwrap();
+    assert_eq!(answer, "", "the oldest is closed before its time is over");
+}
+
 const SOCKET: &str = "GET /socket";
 const FOLDER: &str = "TEST_SERVER_FOLDER";

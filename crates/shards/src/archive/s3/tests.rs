@@ -7,12 +7,18 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use super::Bucket;
 use crate::Archive;
 
+/// Instead of an answer, the server closes the connection.
+const CLOSED: (u16, &str) = (0, "");
+
 /// The server gives these answers in turn, and then closes its port. The receiver gets the head of each request.
 fn bucket(answers: &[(u16, &str)]) -> (Archive, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let (heads, received) = sync_channel(answers.len());
     let answers = Vec::from_iter(answers.iter().map(|(status, body)| {
+        if (*status, *body) == CLOSED {
+            return String::new();
+        }
         format!(
             "HTTP/1.1 {status} X\r\nETag: 0\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
@@ -70,6 +76,14 @@ async fn an_upload_that_a_lock_refuses_succeeds_if_the_object_is_there() {
             assert!(text.contains("locked") && text.contains(code), "{text}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_lock_is_noticed_although_the_bucket_closes_connections() {
+    // The client retries three times by itself.
+    let refusal = error("RetentionPolicyNotMet");
+    let (archive, _) = bucket(&[CLOSED, CLOSED, CLOSED, CLOSED, (403, &refusal), (200, "rows")]);
+    archive.put("a", "rows".into()).await.unwrap();
 }
 
 #[tokio::test]
