@@ -13,9 +13,8 @@ use serde::Serialize;
 use values::cbor::Ignored;
 
 pub(crate) use self::any::AnyKind;
-use self::any::{decode, decode_whole};
+use self::any::{Untyped, decode, decode_whole};
 use crate::client::TIMEOUT_MAX;
-use crate::first_state::FirstState;
 use crate::format::encoding::trust::Trust;
 use crate::indexes::function::{Function, IndexValues};
 use crate::reminders::Retry;
@@ -43,11 +42,10 @@ use crate::server::JsonCheck;
 /// # let _: Kind<Session> = sessions;
 /// ```
 pub struct Kind<S: GenServer> {
-    first_state: FirstState<S>,
-    /// How states are read, by tag and version.
-    readers: BTreeMap<(&'static str, u16), Reader<S>>,
-    indexes: Vec<(String, Function<S>)>,
-    options: Options,
+    begin: Box<dyn Fn(&str) -> S + Send + Sync>,
+    /// Each has its position in [`Untyped::readers`].
+    readers: Vec<Reader<S>>,
+    untyped: Untyped,
 }
 
 type Reader<S> = fn(&System, &Tagged) -> Result<(S, Ignored), String>;
@@ -82,6 +80,27 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    fn new() -> Self {
+        Self {
+            idle: IDLE,
+            mailbox: MAILBOX,
+            delete_after: None,
+            inbox: INBOX,
+            turn_timeout: TIMEOUT_MAX,
+            retry: Retry::default(),
+            rolls_back_on_err: false,
+            forbids_put_back: false,
+            has_receipts_per_life: false,
+            early: BTreeMap::new(),
+            shares_turns: false,
+            meanings: BTreeMap::new(),
+            trust: Trust::None,
+            build: None,
+            resources: Resources::default(),
+            check_cast: None,
+        }
+    }
+
     /// The build of the kind's code. The file of an interpreter says nothing about a server in another language.
     pub(crate) fn build(&self) -> Option<String> {
         if self.check_cast.is_some() {
@@ -108,27 +127,9 @@ impl<S: GenServer + Wire> Kind<S> {
     /// stored by the key's first message. To find that out, `begin` runs repeatedly.
     pub fn new(begin: impl Fn(&str) -> S + Send + Sync + 'static) -> Self {
         Self {
-            first_state: FirstState::new(begin),
-            readers: BTreeMap::from([((S::TAG, S::VERSION), decode::<S> as Reader<S>)]),
-            indexes: Vec::new(),
-            options: Options {
-                idle: IDLE,
-                mailbox: MAILBOX,
-                delete_after: None,
-                inbox: INBOX,
-                turn_timeout: TIMEOUT_MAX,
-                retry: Retry::default(),
-                rolls_back_on_err: false,
-                forbids_put_back: false,
-                has_receipts_per_life: false,
-                early: BTreeMap::new(),
-                shares_turns: false,
-                meanings: BTreeMap::new(),
-                trust: Trust::None,
-                build: None,
-                resources: Resources::default(),
-                check_cast: None,
-            },
+            begin: Box::new(begin),
+            readers: Vec::from([decode::<S> as Reader<S>]),
+            untyped: Untyped::new(S::TAG, S::VERSION),
         }
     }
 
@@ -142,7 +143,8 @@ impl<S: GenServer + Wire> Kind<S> {
     pub fn upgrade<Old: Wire + Into<S>>(mut self) -> Self {
         let read: Reader<S> =
             |system, state| decode_whole::<Old>(system, state).map(|old| (old.into(), Ignored::default()));
-        self.readers.insert((Old::TAG, Old::VERSION), read);
+        self.untyped.readers.insert((Old::TAG, Old::VERSION), self.readers.len());
+        self.readers.push(read);
         self
     }
 
@@ -191,8 +193,8 @@ impl<S: GenServer + Wire> Kind<S> {
         self.with_index(name, Function::of_values(values, revision))
     }
 
-    pub(crate) fn with_index(mut self, name: &str, function: Function<S>) -> Self {
-        self.indexes.push((name.to_owned(), function));
+    pub(crate) fn with_index(mut self, name: &str, function: Function) -> Self {
+        self.untyped.indexes.push((name.to_owned(), function));
         self
     }
 
@@ -201,14 +203,14 @@ impl<S: GenServer + Wire> Kind<S> {
     /// On a busy shard, a server that has neither timers nor tasks leaves memory sooner.
     #[must_use]
     pub fn idle(mut self, idle: Duration) -> Self {
-        self.options.idle = idle;
+        self.untyped.options.idle = idle;
         self
     }
 
     /// How many calls, and how many casts from outside, may wait for one key. Further ones fail as [`Error::Overloaded`](crate::Error::Overloaded). Default 1,024.
     #[must_use]
     pub fn mailbox(mut self, calls: usize) -> Self {
-        self.options.mailbox = calls.max(1);
+        self.untyped.options.mailbox = calls.max(1);
         self
     }
 
@@ -219,7 +221,7 @@ impl<S: GenServer + Wire> Kind<S> {
     /// for its own, because neither would ever drain otherwise.
     #[must_use]
     pub fn inbox(mut self, messages: usize) -> Self {
-        self.options.inbox = messages.max(1);
+        self.untyped.options.inbox = messages.max(1);
         self
     }
 
@@ -228,14 +230,14 @@ impl<S: GenServer + Wire> Kind<S> {
     /// The handler is then dropped at its `await`, and the turn is rolled back. A handler that blocks its thread cannot be ended.
     #[must_use]
     pub fn turn_timeout(mut self, limit: Duration) -> Self {
-        self.options.turn_timeout = limit;
+        self.untyped.options.turn_timeout = limit;
         self
     }
 
     /// How reminders and stored messages are retried when their turn fails.
     #[must_use]
     pub fn retry(mut self, retry: Retry) -> Self {
-        self.options.retry = retry;
+        self.untyped.options.retry = retry;
         self
     }
 
@@ -245,7 +247,7 @@ impl<S: GenServer + Wire> Kind<S> {
     /// stored without any duration stays until its next message.
     #[must_use]
     pub fn delete_after(mut self, idle: Duration) -> Self {
-        self.options.delete_after = Some(idle);
+        self.untyped.options.delete_after = Some(idle);
         self
     }
 
@@ -253,21 +255,21 @@ impl<S: GenServer + Wire> Kind<S> {
     /// type, from [`Cx::resource`](genserver::Cx::resource).
     #[must_use]
     pub fn resource<T: Any + Send + Sync>(mut self, resource: T) -> Self {
-        self.options.resources = self.options.resources.with(resource);
+        self.untyped.options.resources = self.untyped.options.resources.with(resource);
         self
     }
 
     /// Like [`resource`](Self::resource), for several values. One that the kind already has is kept.
     #[must_use]
     pub fn resources(mut self, resources: &Resources) -> Self {
-        self.options.resources = self.options.resources.or(resources);
+        self.untyped.options.resources = self.untyped.options.resources.or(resources);
         self
     }
 
     /// Refuses to [put back](crate::PastKey::put_back) an older state of a key. It is for a kind that would repeat or lose work then.
     #[must_use]
     pub fn forbid_put_back(mut self) -> Self {
-        self.options.forbids_put_back = true;
+        self.untyped.options.forbids_put_back = true;
         self
     }
 
@@ -276,7 +278,7 @@ impl<S: GenServer + Wire> Kind<S> {
     #[doc(hidden)]
     #[must_use]
     pub fn idempotency_keys_per_life(mut self) -> Self {
-        self.options.has_receipts_per_life = true;
+        self.untyped.options.has_receipts_per_life = true;
         self
     }
 
@@ -285,7 +287,10 @@ impl<S: GenServer + Wire> Kind<S> {
     #[doc(hidden)]
     #[must_use]
     pub fn runs_early<M: Wire>(mut self, is_safe: fn(&S) -> bool) -> Self {
-        self.options.early.insert(M::TAG, Box::new(move |state| state.downcast_ref().is_some_and(is_safe)));
+        self.untyped
+            .options
+            .early
+            .insert(M::TAG, Box::new(move |state| state.downcast_ref().is_some_and(is_safe)));
         self
     }
 
@@ -294,7 +299,7 @@ impl<S: GenServer + Wire> Kind<S> {
     #[must_use]
     pub fn meaning_of<M: Wire>(mut self, hash: fn(&M) -> u64) -> Self {
         let of_body = move |body: &[u8]| values::body::decode(body).ok().as_ref().map(hash);
-        self.options.meanings.insert(M::TAG, Box::new(of_body));
+        self.untyped.options.meanings.insert(M::TAG, Box::new(of_body));
         self
     }
 
@@ -302,7 +307,7 @@ impl<S: GenServer + Wire> Kind<S> {
     #[doc(hidden)]
     #[must_use]
     pub fn shares_turns(mut self) -> Self {
-        self.options.shares_turns = true;
+        self.untyped.options.shares_turns = true;
         self
     }
 
@@ -310,7 +315,7 @@ impl<S: GenServer + Wire> Kind<S> {
     #[doc(hidden)]
     #[must_use]
     pub fn trusted_types(mut self) -> Self {
-        self.options.trust = Trust::Tested;
+        self.untyped.options.trust = Trust::Tested;
         self
     }
 
@@ -318,12 +323,12 @@ impl<S: GenServer + Wire> Kind<S> {
     #[doc(hidden)]
     #[must_use]
     pub fn build_id(mut self, id: &str) -> Self {
-        self.options.build = Some(id.to_owned());
+        self.untyped.options.build = Some(id.to_owned());
         self
     }
 
     pub(crate) fn rolling_back_on_err(mut self) -> Self {
-        self.options.rolls_back_on_err = true;
+        self.untyped.options.rolls_back_on_err = true;
         self
     }
 
@@ -348,7 +353,7 @@ impl<S: GenServer + Wire> Kind<S> {
     where
         F: Future<Output = Result<(), JsonFailure>> + Send + 'static,
     {
-        self.options.check_cast = Some(Box::new(move |request| Box::pin(check(request))));
+        self.untyped.options.check_cast = Some(Box::new(move |request| Box::pin(check(request))));
         self
     }
 }
@@ -372,7 +377,7 @@ where
 
 impl<S: GenServer> fmt::Debug for Kind<S> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Kind").field("idle", &self.options.idle).finish_non_exhaustive()
+        formatter.debug_struct("Kind").field("idle", &self.untyped.options.idle).finish_non_exhaustive()
     }
 }
 

@@ -58,6 +58,7 @@ mod restore;
 mod schedule;
 mod server;
 mod service;
+mod state;
 mod status;
 mod store;
 mod streams;

@@ -1,11 +1,11 @@
 //! The server of one key, whatever its type.
 
-use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use genserver::__private::SkippedData;
 use genserver::cbor::Transcoder;
 use genserver::signature::{SignReply, Signature, Signatures};
@@ -13,14 +13,14 @@ use genserver::{
     Callers, Exit, GenServer, JsonError, JsonFailure, JsonRequest, Outcome, Pid, Stepped, SteppedReply,
     System, Tagged, Wire,
 };
-use values::cbor::{self, Form};
-use values::stored;
+use values::cbor::Form;
 
 use crate::collections::{Handle, Source, StateKeys, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
 use crate::format::encoding;
 use crate::format::signed::is_signed;
+use crate::state::State;
 
 /// The resource that [`Kind::check_json_casts`](crate::Kind::check_json_casts) sets.
 pub(crate) struct JsonCheck(pub(crate) Box<CheckJson>);
@@ -53,29 +53,13 @@ pub(crate) trait Server: Send {
     fn has_background(&self) -> bool;
     /// In the turn of the last call.
     fn has_started_background(&self) -> bool;
-    /// Whether it may have changed in a way that its encoding does not show. `is_awaited`: something of its key's would end with it.
-    fn may_hide_change(&mut self, system: &System, is_awaited: bool) -> bool;
+    fn expects_own_messages(&self) -> bool;
     /// Converts a message that the server handles as a cast.
     fn transcoder(&self, message: &Tagged) -> Option<Transcoder>;
-    /// The state, in postcard if no form is given, and its collections. Between two turns only.
-    fn encode(
-        &mut self,
-        system: &System,
-        source: &Arc<Source>,
-        form: Option<Form>,
-    ) -> Result<(Tagged, Vec<Handle>), Error>;
-    /// The state with a mark on each kind of id, time or decimal in an untagged enum. Between two turns only.
-    fn encode_marked(&mut self, source: &Arc<Source>, form: Form) -> Option<Vec<u8>>;
-    /// Fails if this encoding of the state would be read with another variant. Between two turns only.
-    fn check_variants(&mut self, system: &System, body: &[u8]) -> Result<(), String>;
-    /// That of the state in postcard. Between two turns only.
-    fn signature(&mut self, system: &System) -> Result<Signature, Error>;
-    /// The size of the state without field names, if it has such a form. Between two turns only.
-    fn compact_bytes(&mut self, source: &Arc<Source>) -> Result<Option<usize>, Error>;
     /// Between two turns only.
     fn effects(&mut self) -> &mut Effects;
     /// Between two turns only.
-    fn state(&mut self) -> &dyn Any;
+    fn state(&mut self) -> &dyn State;
 }
 
 impl<S: GenServer + Wire> Server for Stepped<S> {
@@ -142,84 +126,98 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         self.has_started_background()
     }
 
-    fn may_hide_change(&mut self, system: &System, is_awaited: bool) -> bool {
-        match S::SKIPPED_DATA {
-            SkippedData::None => false,
-            SkippedData::Some => true,
-            // Loading it again loses nothing, so that needs no evidence.
-            _ if !is_awaited && !self.expects_own_messages() => true,
-            declared => {
-                let (state, _) = self.parts().expect("no turn is running");
-                let skips = || {
-                    let encoded = cbor::encode_as(state, Form::Readable).ok()?;
-                    let outline = cbor::outline_of::<S>(&encoded)?;
-                    let is_larger = outline.shows_skipped_field(declared == SkippedData::Unknown);
-                    Some(is_larger || state.__differs_from(&stored::decode(&encoded).ok()?))
-                };
-                contain(|| system.scope(|| in_state(None, true, skips).0)).ok().flatten().unwrap_or(true)
-            }
-        }
+    fn expects_own_messages(&self) -> bool {
+        self.expects_own_messages()
     }
 
     fn transcoder(&self, message: &Tagged) -> Option<Transcoder> {
         self.cast_transcoder(&message.tag, message.version)
     }
 
-    fn encode(
-        &mut self,
-        system: &System,
-        source: &Arc<Source>,
-        form: Option<Form>,
-    ) -> Result<(Tagged, Vec<Handle>), Error> {
-        let (state, _) = self.parts().expect("no turn is running");
-        let encode = || stored::encode_as(state, form.unwrap_or_default());
-        let (encoded, handles) = contain(|| in_state(Some(source), form.is_some(), encode))?;
-        let named = encoded.map_err(Error::rolled_back)?;
-        if form.is_some() {
-            return Ok((encoding::named(S::TAG, S::VERSION, named), handles));
-        }
-        // The first encoding has found its collections, and has checked its depth.
-        let body =
-            contain(|| in_state(None, false, || system.encode_call(state)).0)?.map_err(Error::rolled_back)?;
-        if values::body::in_body(&body).is_some() {
-            return Err(Error::rolled_back(format_args!(
-                "the state `{}` needs field names, and so version 2 of the store",
-                S::TAG
-            )));
-        }
-        Ok((Tagged { tag: S::TAG.to_owned(), version: S::VERSION, body }, handles))
-    }
-
-    fn encode_marked(&mut self, source: &Arc<Source>, form: Form) -> Option<Vec<u8>> {
-        let (state, _) = self.parts().expect("no turn is running");
-        contain(|| in_state(Some(source), true, || cbor::encode_unread(state, form)).0).ok()?.ok()
-    }
-
-    fn check_variants(&mut self, system: &System, body: &[u8]) -> Result<(), String> {
-        let (state, _) = self.parts().expect("no turn is running");
-        let check = || system.scope(|| cbor::check_variants_with::<S>(state, body, S::__differs_from));
-        let checked = contain(|| in_state(None, true, check).0).map_err(|_| "decoding it panicked")?;
-        checked.map_err(|error| error.to_string())
-    }
-
-    fn signature(&mut self, system: &System) -> Result<Signature, Error> {
-        let (state, _) = self.parts().expect("no turn is running");
-        let encoded = contain(|| in_state(None, false, || system.encode_call_signed(state)).0)?;
-        encoded.map(|(_, signature)| signature).map_err(Error::rolled_back)
-    }
-
-    fn compact_bytes(&mut self, source: &Arc<Source>) -> Result<Option<usize>, Error> {
-        let (state, _) = self.parts().expect("no turn is running");
-        let measure = || postcard::serialize_with_flavor(state, postcard::ser_flavors::Size::default()).ok();
-        contain(|| in_state(Some(source), false, measure).0)
-    }
-
-    fn state(&mut self) -> &dyn Any {
+    fn state(&mut self) -> &dyn State {
         self.parts().expect("no turn is running").0
     }
 
     fn effects(&mut self) -> &mut Effects {
         self.parts().and_then(|(_, cx)| cx.extension()).expect("no turn is running")
+    }
+}
+
+/// Call these between two turns only.
+impl dyn Server + '_ {
+    /// Whether it may have changed in a way that its encoding does not show. `is_awaited`: something of its key's would end with it.
+    pub(crate) fn may_hide_change(&mut self, system: &System, is_awaited: bool) -> bool {
+        match self.state().skipped_data() {
+            SkippedData::None => false,
+            SkippedData::Some => true,
+            // Loading it again loses nothing, so that needs no evidence.
+            _ if !is_awaited && !self.expects_own_messages() => true,
+            declared => {
+                let state = self.state();
+                let skips = || {
+                    let encoded = state.to_cbor(Form::Readable).ok()?;
+                    let is_larger =
+                        state.outline(&encoded)?.shows_skipped_field(declared == SkippedData::Unknown);
+                    Some(is_larger || state.differs_from(&encoded)?)
+                };
+                contain(|| system.scope(|| in_state(None, true, skips).0)).ok().flatten().unwrap_or(true)
+            }
+        }
+    }
+
+    /// The state, in postcard if no form is given, and its collections.
+    pub(crate) fn encode(
+        &mut self,
+        system: &System,
+        source: &Arc<Source>,
+        form: Option<Form>,
+    ) -> Result<(Tagged, Vec<Handle>), Error> {
+        let state = self.state();
+        let (tag, version) = state.wire_name();
+        let encode = || state.to_cbor(form.unwrap_or_default());
+        let (encoded, handles) = contain(|| in_state(Some(source), form.is_some(), encode))?;
+        let named = encoded.map_err(Error::rolled_back)?;
+        if form.is_some() {
+            return Ok((encoding::named(tag, version, named.into()), handles));
+        }
+        // The first encoding has found its collections, and has checked its depth.
+        let (body, _) = self.as_message(system)?;
+        if values::body::in_body(&body).is_some() {
+            return Err(Error::rolled_back(format_args!(
+                "the state `{tag}` needs field names, and so version 2 of the store"
+            )));
+        }
+        Ok((Tagged { tag: tag.to_owned(), version, body }, handles))
+    }
+
+    /// The state with a mark on each kind of id, time or decimal in an untagged enum.
+    pub(crate) fn encode_marked(&mut self, source: &Arc<Source>, form: Form) -> Option<Vec<u8>> {
+        let state = self.state();
+        contain(|| in_state(Some(source), true, || state.to_marked_cbor(form)).0).ok()?.ok()
+    }
+
+    /// Fails if this encoding of the state would be read with another variant.
+    pub(crate) fn check_variants(&mut self, system: &System, body: &[u8]) -> Result<(), String> {
+        let state = self.state();
+        let check = || system.scope(|| state.check_variants(body));
+        let checked = contain(|| in_state(None, true, check).0).map_err(|_| "decoding it panicked")?;
+        checked.map_err(|error| error.to_string())
+    }
+
+    /// That of the state in postcard.
+    pub(crate) fn signature(&mut self, system: &System) -> Result<Signature, Error> {
+        self.as_message(system).map(|(_, signature)| signature)
+    }
+
+    /// The size of the state without field names, if it has such a form.
+    pub(crate) fn compact_bytes(&mut self, source: &Arc<Source>) -> Result<Option<usize>, Error> {
+        let state = self.state();
+        contain(|| in_state(Some(source), false, || state.compact_bytes()).0)
+    }
+
+    fn as_message(&mut self, system: &System) -> Result<(Bytes, Signature), Error> {
+        let state = self.state();
+        contain(|| in_state(None, false, || state.to_body(system)).0)?.map_err(Error::rolled_back)
     }
 }
 

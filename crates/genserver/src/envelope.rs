@@ -8,11 +8,13 @@ use std::any::type_name;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use netcore::Responder;
 use pin_project_lite::pin_project;
 use tokio::sync::oneshot;
 
 use crate::context::Cx;
 use crate::exit::Exit;
+use crate::mailbox::Rejected;
 use crate::message::{Outcome, Request};
 use crate::monitor::Info;
 use crate::reply::ReplyTo;
@@ -44,6 +46,11 @@ pub(crate) trait Envelope<S: GenServer>: Send {
 
     /// The server has ended; the handler has not begun.
     fn refuse(self: Pin<&mut Self>, exit: &Exit);
+
+    /// The mailbox has not accepted it. A call from another node gives its responder back.
+    fn take_responder(self: Pin<&mut Self>, _rejected: &Rejected) -> Option<Responder> {
+        None
+    }
 
     /// The message's type.
     fn label(&self) -> &'static str;
@@ -83,6 +90,10 @@ pub(crate) trait Content<S: GenServer>: Sized + Send + 'static {
 
     fn refuse(self, _exit: &Exit) {}
 
+    fn into_responder(self, _rejected: &Rejected) -> Option<Responder> {
+        None
+    }
+
     fn label() -> &'static str;
 }
 
@@ -96,13 +107,8 @@ pin_project! {
     }
 }
 
-/// An envelope whose content can be taken out again, as long as it has not begun.
-pub(crate) trait Open<C> {
-    fn open(self: Pin<&mut Self>) -> C;
-}
-
 /// Puts a message into its envelope, as part of the current trace.
-pub(crate) fn seal<S: GenServer, C: Content<S>>(content: C) -> Pin<Box<impl Envelope<S> + Open<C>>> {
+pub(crate) fn seal<S: GenServer, C: Content<S>>(content: C) -> Pin<Box<impl Envelope<S>>> {
     seal_traced(content, Traced::now())
 }
 
@@ -110,7 +116,7 @@ pub(crate) fn seal<S: GenServer, C: Content<S>>(content: C) -> Pin<Box<impl Enve
 pub(crate) fn seal_traced<S: GenServer, C: Content<S>>(
     content: C,
     traced: Traced,
-) -> Pin<Box<impl Envelope<S> + Open<C>>> {
+) -> Pin<Box<impl Envelope<S>>> {
     let handle = |core, content: C| content.handle(core);
     Box::pin(Sealed::Waiting { content, handle, traced })
 }
@@ -149,6 +155,11 @@ where
         }
     }
 
+    fn take_responder(self: Pin<&mut Self>, rejected: &Rejected) -> Option<Responder> {
+        let Replace::Waiting { content, .. } = self.project_replace(Self::Empty) else { return None };
+        content.into_responder(rejected)
+    }
+
     fn label(&self) -> &'static str {
         C::label()
     }
@@ -157,15 +168,6 @@ where
         match self {
             Self::Handling { traced, .. } => traced.context(),
             _ => Trace::NONE,
-        }
-    }
-}
-
-impl<C, H, F> Open<C> for Sealed<C, H, F> {
-    fn open(self: Pin<&mut Self>) -> C {
-        match self.project_replace(Self::Empty) {
-            Replace::Waiting { content, .. } => content,
-            _ => unreachable!("an envelope that was not accepted has not begun"),
         }
     }
 }

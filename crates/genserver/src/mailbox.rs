@@ -6,14 +6,13 @@
 
 use std::any::Any;
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Poll, Waker};
 
 use tokio::sync::oneshot;
 
-use crate::envelope::{Envelope, Letter};
+use crate::envelope::Letter;
 use crate::exit::Exit;
 use crate::lock::Lock;
 use crate::padded::Padded;
@@ -83,12 +82,12 @@ impl<S: GenServer> Mailbox<S> {
     }
 
     /// Accepts a message, or hands it back; one with room reserved for it unless the server has ended.
-    pub(crate) fn push<E: Envelope<S> + 'static>(
+    pub(crate) fn push(
         &self,
-        letter: Pin<Box<E>>,
+        letter: Letter<S>,
         bytes: i64,
         reserved: bool,
-    ) -> Result<(), (Pin<Box<E>>, Rejected)> {
+    ) -> Result<(), (Letter<S>, Rejected)> {
         self.accept(letter, bytes, reserved, |queue, letter| {
             queue.push_back(Queued { entry: Entry::Sealed(letter), room: Room { messages: 1, bytes } });
         })
@@ -281,7 +280,7 @@ impl<S: GenServer> Mailbox<S> {
         };
         drop(state);
         wake(sleeper);
-        wake(waiting.iter().filter_map(|seat| seat.close()));
+        close_seats(&waiting);
         wake(links);
     }
 
@@ -319,13 +318,14 @@ impl<S: GenServer> Mailbox<S> {
         let waiting = std::mem::take(&mut state.waiting);
         let links = std::mem::take(&mut state.links);
         let idle = std::mem::take(&mut state.idle);
-        let queue = std::mem::take(&mut state.queue);
-        let system = std::mem::take(&mut state.system);
+        let mut accepted = Taken::new();
+        std::mem::swap(&mut accepted.batch, &mut state.queue);
+        std::mem::swap(&mut accepted.system, &mut state.system);
         drop(state);
         drop(idle);
-        wake(waiting.iter().filter_map(|seat| seat.close()));
+        close_seats(&waiting);
         wake(links);
-        system.into_iter().chain(queue.into_iter().flat_map(Queued::into_letters)).collect()
+        accepted.drain()
     }
 
     /// The number of used or reserved slots. Zero after the server has ended, because all were rejected then.
@@ -385,6 +385,10 @@ impl Intake {
             Self::Closed(exit) => Err(Rejected::Exited(exit.clone())),
         }
     }
+}
+
+fn close_seats(waiting: &VecDeque<Arc<Seat>>) {
+    wake(waiting.iter().filter_map(|seat| seat.close()));
 }
 
 fn wake(sleepers: impl IntoIterator<Item = Waker>) {

@@ -18,14 +18,17 @@ pub(crate) use self::calls::CAST;
 use crate::chain::Chain;
 use crate::deadline::Expire;
 use crate::exit::{Ended, Exit, Stop};
+use crate::json::JsonRequest;
 use crate::lock::Lock;
 use crate::mailbox::{Mailbox, Rejected};
+use crate::message::Wire;
 use crate::monitor::Watcher;
 use crate::padded::Padded;
 use crate::pid::Pid;
+use crate::remote::held::Held;
 use crate::remote::refusal;
 use crate::rounds::Look;
-use crate::routes::Routes;
+use crate::routes::{CallLetter, CastLetter, Delivery, ReplyForm, Routes};
 use crate::server::GenServer;
 use crate::system::System;
 use crate::taken::{Room, Urgency};
@@ -220,8 +223,8 @@ impl<S: GenServer> Process<S> {
             responder.refuse(refusal::cycle(&path));
             return Ok(());
         }
-        match self.routes.call_route(message.tag, message.version) {
-            Some(route) => route(self, message.body, chain, responder),
+        match self.routes.call_letter(message.tag, message.version) {
+            Some((letter, _)) => self.queue_call(letter, message.body, chain, responder, ReplyForm::Plain),
             None => self.take_unrouted(&message, chain, responder),
         }
     }
@@ -233,8 +236,33 @@ impl<S: GenServer> Process<S> {
         chain: Option<Arc<Chain>>,
         responder: Responder,
     ) -> Result<(), (Responder, Rejected)> {
-        let route = self.routes.json_route(message.tag, message.version);
-        route.expect("it was found among the routes")(self, message.body, chain, responder)
+        let (letter, _) =
+            self.routes.call_letter(message.tag, message.version).expect("it was found among the routes");
+        // A server that takes JSON writes that itself.
+        let form = if message.tag == JsonRequest::TAG { ReplyForm::Plain } else { ReplyForm::Json };
+        self.queue_call(letter, message.body, chain, responder, form)
+    }
+
+    fn queue_call(
+        &self,
+        letter: CallLetter<S>,
+        body: Held,
+        chain: Option<Arc<Chain>>,
+        responder: Responder,
+        form: ReplyForm,
+    ) -> Result<(), (Responder, Rejected)> {
+        let held = body.bytes();
+        let letter = letter(self, body, chain, responder, Delivery::Queued(form));
+        self.mailbox.push(letter, held, false).map_err(|(mut letter, rejected)| {
+            let responder = letter.as_mut().take_responder(&rejected);
+            (responder.expect("a call from another node has one"), rejected)
+        })
+    }
+
+    /// Puts a cast from another node into the mailbox, still encoded.
+    pub(crate) fn cast(&self, letter: CastLetter<S>, body: Held) -> Result<(), Rejected> {
+        let held = body.bytes();
+        self.mailbox.push(letter(body), held, false).map_err(|(_letter, rejected)| rejected)
     }
 
     /// Ends the server, and keeps its state.

@@ -263,8 +263,8 @@ impl Undecoded {
         }
         let outcome = trace.within(|| match kind {
             Kind::Call => process.call(encoded, Chain::of(&body, header.chain), responder),
-            Kind::Cast => match process.routes.cast_route(header.tag, header.version) {
-                Some(route) => match route(&process, encoded.body) {
+            Kind::Cast => match process.routes.cast_letter(header.tag, header.version) {
+                Some(letter) => match process.cast(letter, encoded.body) {
                     Ok(()) => {
                         process.start_timer(CAST, true).end(None);
                         responder.reply(Bytes::new());

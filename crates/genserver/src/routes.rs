@@ -1,31 +1,32 @@
 //! The messages that other nodes may send to a server.
 
 mod letters;
+mod messages;
 
 use std::any::type_name;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use netcore::Responder;
 use serde::Serialize;
-use values::signature::read::{self, Unread};
+use values::signature::read;
 
-pub(crate) use self::letters::ReplyForm;
-use self::letters::{call, call_letter, cast, cast_letter, casts};
+pub(crate) use self::letters::{Delivery, ReplyForm};
+use self::letters::{call_letter, cast_letter, casts};
+use self::messages::{CallType, CastType};
+pub(crate) use self::messages::{Messages, ReplyType};
 use crate::chain::Chain;
 use crate::envelope::Letter;
-use crate::error::{CallError, StartError};
-use crate::json::{Codec, JsonRequest, Taken};
+use crate::error::StartError;
+use crate::json::Codec;
 use crate::mailbox::Rejected;
 use crate::message::{Request, Wire};
 use crate::process::Process;
 use crate::remote::body;
 use crate::remote::held::Held;
 use crate::server::{GenServer, HandleCall, HandleCast};
-use crate::signature::{self, Signature};
-use crate::system::System;
+use crate::signature;
 
 /// The messages that a server accepts from other nodes, by tag and version. Filled in [`GenServer::routes`].
 ///
@@ -66,74 +67,30 @@ use crate::system::System;
 /// # }
 /// ```
 pub struct Routes<S: GenServer> {
-    routes: BTreeMap<(&'static str, u16), Route<S>>,
-    fault: Option<(&'static str, u16)>,
-    /// An old message whose handler returns a `Result`, and whose own reply is none.
-    hiding_err: Option<(&'static str, u16)>,
+    pub(crate) messages: Messages,
+    calls: Vec<CallLetter<S>>,
+    casts: Vec<(CastLetter<S>, CastsRoute<S>)>,
 }
 
-struct Route<S: GenServer> {
-    call: Option<CallRoutes<S>>,
-    cast: Option<CastRoutes<S>>,
-    json: Codec,
-}
-
-/// Gives the responder back if the mailbox does not take the call.
-type CallRoute<S> = fn(&Process<S>, Held, Option<Arc<Chain>>, Responder) -> Result<(), (Responder, Rejected)>;
-type CastRoute<S> = fn(&Process<S>, Held) -> Result<(), Rejected>;
+/// Both make a letter, which waits in the mailbox or is staged in a [`Stepped`](crate::Stepped) server.
+pub(crate) type CallLetter<S> = fn(&Process<S>, Held, Option<Arc<Chain>>, Responder, Delivery) -> Letter<S>;
+pub(crate) type CastLetter<S> = fn(Held) -> Letter<S>;
 /// Takes the ends of the bodies, and says how many it took.
 type CastsRoute<S> = fn(&Process<S>, &[Bytes], usize) -> Result<usize, Rejected>;
 
-/// Makes the letter of a call for a [`Stepped`](crate::Stepped) server.
-type CallLetter<S> = fn(&Process<S>, Held, Option<Arc<Chain>>, Responder, ReplyForm) -> Letter<S>;
-type CastLetter<S> = fn(Held) -> Letter<S>;
-/// Both take a message and its signature.
-type TypeCheck = fn(&[u8], &[u8]) -> Result<(), Unread>;
-type Adapter = fn(&System, &Bytes, &[u8]) -> Result<(Bytes, Signature), CallError>;
-
-/// For a call whose reply is encoded, and for one whose reply is to be JSON.
-struct CallRoutes<S: GenServer> {
-    encoded: CallRoute<S>,
-    json: CallRoute<S>,
-    letter: CallLetter<S>,
-    reply: ReplyType,
-}
-
-/// What is known of a call's reply before its handler runs.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ReplyType {
-    pub(crate) is_result: bool,
-    pub(crate) signature: values::signature::OfType,
-}
-
-/// For a cast alone, and for several that came together.
-struct CastRoutes<S: GenServer> {
-    one: CastRoute<S>,
-    many: CastsRoute<S>,
-    letter: CastLetter<S>,
-    is_readable: fn(&[u8]) -> bool,
-    check_type: TypeCheck,
-    adapt: Adapter,
-    /// Its operation in the statistics.
-    name: &'static str,
-    transcoder: crate::cbor::Transcoder,
-}
-
 impl<S: GenServer> Routes<S> {
     pub(crate) fn of_server() -> Result<Self, StartError> {
-        let mut routes = Self { routes: BTreeMap::new(), fault: None, hiding_err: None };
+        let mut routes = Self { messages: Messages::default(), calls: Vec::new(), casts: Vec::new() };
         S::routes(&mut routes);
-        match routes.fault {
-            Some((tag, version)) => Err(StartError::Route { tag, version }),
-            None => Ok(routes),
-        }
+        routes.messages.check()?;
+        Ok(routes)
     }
 
     /// The tag and version of a message of `S` whose [upgrade](Self::upgrade) converts a `Result` into another type.
     #[doc(hidden)]
     #[must_use]
     pub fn upgrade_hiding_err() -> Option<(&'static str, u16)> {
-        Self::of_server().ok()?.hiding_err
+        Self::of_server().ok()?.messages.hiding_err
     }
 
     /// Lets other nodes call with `M`.
@@ -163,14 +120,15 @@ impl<S: GenServer> Routes<S> {
         Old::Reply: From<New::Reply> + Serialize,
         New: Request,
     {
-        let (encoded, json) = (call::<false, S, Old, New>, call::<true, S, Old, New>);
-        let letter = call_letter::<S, Old, New>;
         let returns_result = is_result(type_name::<Old::Reply>());
         if !returns_result && is_result(type_name::<New::Reply>()) {
-            self.hiding_err = Some((Old::TAG, Old::VERSION));
+            self.messages.hiding_err = Some((Old::TAG, Old::VERSION));
         }
         let reply = ReplyType { is_result: returns_result, signature: signature::reply::of_reply::<Old>() };
-        self.add::<Old>(Some(CallRoutes { encoded, json, letter, reply }), None)
+        let call = CallType { position: self.calls.len(), reply };
+        self.messages.add((Old::TAG, Old::VERSION), Codec::of::<Old>(), Some(call), None);
+        self.calls.push(call_letter::<S, Old, New>);
+        self
     }
 
     /// Accepts casts of the older message `Old`. Each is handled as a `New`.
@@ -180,86 +138,36 @@ impl<S: GenServer> Routes<S> {
         Old: Wire + Into<New>,
         New: Send + 'static,
     {
-        let routes = CastRoutes {
-            one: cast::<S, Old, New>,
-            many: casts::<S, Old, New>,
-            letter: cast_letter::<S, Old, New>,
+        let cast = CastType {
+            position: self.casts.len(),
             is_readable: |body| body::decode_here::<Old>(body).is_ok(),
             check_type: read::check::<Old>,
             adapt: signature::adapt::<Old>,
             name: type_name::<Old>(),
             transcoder: crate::cbor::Transcoder::of::<Old>(),
         };
-        self.add::<Old>(None, Some(routes))
-    }
-
-    fn add<M: Wire>(&mut self, call: Option<CallRoutes<S>>, cast: Option<CastRoutes<S>>) -> &mut Self {
-        let new = Route { call: None, cast: None, json: Codec::of::<M>() };
-        let known = self.routes.entry((M::TAG, M::VERSION)).or_insert(new);
-        let twice = (known.call.is_some() && call.is_some()) || (known.cast.is_some() && cast.is_some());
-        if twice || M::TAG.is_empty() || M::TAG.len() > TAG_BYTES_MAX {
-            self.fault = Some((M::TAG, M::VERSION));
-        }
-        known.call = known.call.take().or(call);
-        known.cast = known.cast.take().or(cast);
+        self.messages.add((Old::TAG, Old::VERSION), Codec::of::<Old>(), None, Some(cast));
+        self.casts.push((cast_letter::<S, Old, New>, casts::<S, Old, New>));
         self
     }
 
-    pub(crate) fn call_route(&self, tag: &str, version: u16) -> Option<CallRoute<S>> {
-        Some(self.routes.get(&(tag, version))?.call.as_ref()?.encoded)
+    pub(crate) fn call_letter(&self, tag: &str, version: u16) -> Option<(CallLetter<S>, ReplyType)> {
+        let call = self.messages.call(tag, version)?;
+        Some((self.calls[call.position], call.reply))
     }
 
-    pub(crate) fn cast_route(&self, tag: &str, version: u16) -> Option<CastRoute<S>> {
-        Some(self.routes.get(&(tag, version))?.cast.as_ref()?.one)
+    pub(crate) fn cast_letter(&self, tag: &str, version: u16) -> Option<CastLetter<S>> {
+        Some(self.casts[self.messages.cast(tag, version)?.position].0)
     }
 
     pub(crate) fn casts_route(&self, tag: &str, version: u16) -> Option<CastsRoute<S>> {
-        Some(self.routes.get(&(tag, version))?.cast.as_ref()?.many)
-    }
-
-    pub(crate) fn call_letter(&self, tag: &str, version: u16) -> Option<(CallLetter<S>, ReplyType)> {
-        self.routes.get(&(tag, version))?.call.as_ref().map(|call| (call.letter, call.reply))
-    }
-
-    /// Also the message's name in the statistics.
-    pub(crate) fn cast_letter(&self, tag: &str, version: u16) -> Option<(CastLetter<S>, &'static str)> {
-        self.routes.get(&(tag, version))?.cast.as_ref().map(|cast| (cast.letter, cast.name))
-    }
-
-    pub(crate) fn cast_transcoder(&self, tag: &str, version: u16) -> Option<crate::cbor::Transcoder> {
-        Some(self.routes.get(&(tag, version))?.cast.as_ref()?.transcoder)
-    }
-
-    pub(crate) fn cast_check(&self, tag: &str, version: u16) -> Option<fn(&[u8]) -> bool> {
-        Some(self.routes.get(&(tag, version))?.cast.as_ref()?.is_readable)
-    }
-
-    pub(crate) fn cast_type_check(&self, tag: &str, version: u16) -> Option<TypeCheck> {
-        Some(self.routes.get(&(tag, version))?.cast.as_ref()?.check_type)
-    }
-
-    pub(crate) fn cast_adapter(&self, tag: &str, version: u16) -> Option<Adapter> {
-        Some(self.routes.get(&(tag, version))?.cast.as_ref()?.adapt)
-    }
-
-    /// The route of a call whose reply is to be JSON, which a server that takes JSON writes itself.
-    pub(crate) fn json_route(&self, tag: &str, version: u16) -> Option<CallRoute<S>> {
-        let call = self.routes.get(&(tag, version))?.call.as_ref()?;
-        Some(if tag == JsonRequest::TAG { call.encoded } else { call.json })
-    }
-
-    /// What is taken, by tag and version.
-    pub(crate) fn taken(&self) -> impl Iterator<Item = Taken> {
-        self.routes.iter().map(|(&(tag, version), Route { call, cast, json })| {
-            let (call, cast) = (call.is_some(), cast.is_some());
-            Taken { tag, version, call, cast, codec: *json }
-        })
+        Some(self.casts[self.messages.cast(tag, version)?.position].1)
     }
 }
 
 impl<S: GenServer> fmt::Debug for Routes<S> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_set().entries(self.routes.keys()).finish()
+        formatter.debug_set().entries(self.messages.names()).finish()
     }
 }
 

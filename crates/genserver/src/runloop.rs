@@ -244,7 +244,7 @@ impl<S: GenServer> Life<S> {
 
     fn refuse_all(&mut self, exit: &Exit) {
         let accepted = self.process.mailbox.close(exit);
-        for mut letter in self.taken.drain().chain(accepted) {
+        for mut letter in self.taken.drain().into_iter().chain(accepted) {
             contain(|| letter.as_mut().refuse(exit));
             contain(|| drop(letter));
         }

@@ -8,7 +8,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use crate::error::StartError;
 use crate::message::Wire;
-use crate::routes::Routes;
+use crate::routes::{Messages, Routes};
 use crate::server::GenServer;
 
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
@@ -58,21 +58,23 @@ pub fn methods<S: GenServer>() -> Result<Vec<Method>, StartError> {
     let routes = Routes::<S>::of_server()?;
     let mut descriptions = Descriptions::default();
     S::__describe(&mut descriptions);
+    Ok(described(&routes.messages, descriptions))
+}
+
+fn described(messages: &Messages, mut descriptions: Descriptions) -> Vec<Method> {
     let mut newest = BTreeMap::new();
-    for taken in routes.taken().filter(|taken| !taken.tag.starts_with('$')) {
+    for taken in messages.taken().into_iter().filter(|taken| !taken.tag.starts_with('$')) {
         let method = Method {
             tag: taken.tag,
             version: taken.version,
             is_call: taken.call,
-            returns_result: routes
-                .call_letter(taken.tag, taken.version)
-                .is_some_and(|(_, reply)| reply.is_result),
+            returns_result: messages.call(taken.tag, taken.version).is_some_and(|call| call.reply.is_result),
             read: taken.codec.read,
             description: descriptions.0.remove(&(taken.tag, taken.version)),
         };
         newest.insert(taken.tag, method);
     }
-    Ok(newest.into_values().collect())
+    newest.into_values().collect()
 }
 
 /// Any JSON.

@@ -1,5 +1,7 @@
 //! A server without a task, which a higher layer runs one handler at a time.
 
+mod checks;
+
 use std::any::Any;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,6 +15,7 @@ use netcore::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use self::checks::{Checks, unsupported};
 use crate::chain::Callers;
 use crate::context::Cx;
 use crate::envelope::{Content, Core, Handled, Letter, seal};
@@ -22,11 +25,10 @@ use crate::json::{JsonError, JsonRequest};
 use crate::message::{Outcome, Wire};
 use crate::pid::Pid;
 use crate::process::{Options, Process};
-use crate::remote::body;
 use crate::remote::held::Held;
 use crate::remote::refusal;
 use crate::resources::Resources;
-use crate::routes::{ReplyForm, ReplyType};
+use crate::routes::{Delivery, ReplyForm, ReplyType};
 use crate::runloop::contain;
 use crate::scope::{self, Scope};
 use crate::server::GenServer;
@@ -263,8 +265,9 @@ impl<S: GenServer> Stepped<S> {
     ) -> Result<SteppedReply, JsonError> {
         let translated = self.translate(message, false)?;
         let Tagged { tag, version, body } = translated.as_ref().unwrap_or(message);
-        let (letter, reply_type) =
-            self.process.routes.call_letter(tag, *version).ok_or_else(|| unsupported(message))?;
+        let Some((letter, reply_type)) = self.process.routes.call_letter(tag, *version) else {
+            return Err(unsupported(message));
+        };
         if let Some(core) = &mut self.core {
             core.cx.has_started_background = false;
         }
@@ -274,7 +277,8 @@ impl<S: GenServer> Stepped<S> {
                 Some((signatures, form)) => (Held::with(signatures, body), form),
                 None => (Held::of(body, body), if is_json { ReplyForm::Json } else { ReplyForm::Plain }),
             };
-            self.turn = Turn::Staged(letter(&self.process, body, callers.chain(), responder, form));
+            self.turn =
+                Turn::Staged(letter(&self.process, body, callers.chain(), responder, Delivery::Staged(form)));
         });
         Ok(SteppedReply {
             call,
@@ -290,15 +294,7 @@ impl<S: GenServer> Stepped<S> {
     ///
     /// The server has no route for the message, or cannot read it.
     pub fn check_cast(&self, message: &Tagged) -> Result<Tagged, JsonError> {
-        let message = self.translate(message, true)?.unwrap_or_else(|| message.clone());
-        let routes = &self.process.routes;
-        let is_readable =
-            routes.cast_check(&message.tag, message.version).ok_or_else(|| unsupported(&message))?;
-        let read = || self.process.system.scope(|| is_readable(&message.body));
-        match catch_unwind(AssertUnwindSafe(read)) {
-            Ok(true) => Ok(message),
-            _ => Err(undecodable(&message)),
-        }
+        self.checks().check_cast(message)
     }
 
     /// Like [`check_cast`](Self::check_cast), for a sender that may have another type. Also returns the signature in the server's.
@@ -311,17 +307,7 @@ impl<S: GenServer> Stepped<S> {
         message: &Tagged,
         signature: &Signature,
     ) -> Result<(Tagged, Signature), JsonError> {
-        let signature = if signature::is_signed(&message.tag) { signature.as_bytes() } else { &[] };
-        let message = self.translate(message, true)?.unwrap_or_else(|| message.clone());
-        let adapt = self
-            .process
-            .routes
-            .cast_adapter(&message.tag, message.version)
-            .ok_or_else(|| unsupported(&message))?;
-        let adapt = || adapt(&self.process.system, &message.body, signature);
-        let (body, signature) =
-            catch_unwind(AssertUnwindSafe(adapt)).map_err(|_| undecodable(&message))??;
-        Ok((Tagged { body, ..message }, signature))
+        self.checks().check_signed_cast(message, signature)
     }
 
     /// Stages a cast.
@@ -331,9 +317,13 @@ impl<S: GenServer> Stepped<S> {
     /// As for [`check_cast`](Self::check_cast).
     pub fn stage_cast(&mut self, message: &Tagged) -> Result<(), JsonError> {
         let message = self.check_cast(message)?;
-        let letter = self.process.routes.cast_letter(&message.tag, message.version);
-        let (letter, name) = letter.ok_or_else(|| unsupported(&message))?;
-        self.process.start_message((&message.tag, name), &message.body, false).end(None);
+        let (routes, Tagged { tag, version, .. }) = (&self.process.routes, &message);
+        let (Some(letter), Some(cast)) =
+            (routes.cast_letter(tag, *version), routes.messages.cast(tag, *version))
+        else {
+            return Err(unsupported(&message));
+        };
+        self.process.start_message((tag, cast.name), &message.body, false).end(None);
         self.turn = Turn::Staged(letter(Held::of(&message.body, &message.body)));
         Ok(())
     }
@@ -341,7 +331,7 @@ impl<S: GenServer> Stepped<S> {
     /// The transcoder of a message that the server handles as a cast.
     #[must_use]
     pub fn cast_transcoder(&self, tag: &str, version: u16) -> Option<crate::cbor::Transcoder> {
-        self.process.routes.cast_transcoder(tag, version)
+        Some(self.process.routes.messages.cast(tag, version)?.transcoder)
     }
 
     /// Stages the next message that the server has sent to itself, such as that of a timer or a task.
@@ -395,29 +385,19 @@ impl<S: GenServer> Stepped<S> {
     ///
     /// The server has no route for the message, or cannot read its JSON.
     pub fn translate(&self, message: &Tagged, is_cast: bool) -> Result<Option<Tagged>, JsonError> {
-        if !message.is::<JsonRequest>() {
-            return Ok(None);
-        }
-        let request = body::decode_here::<JsonRequest>(&message.body).map_err(|_| undecodable(message))?;
-        let read = || self.process.system.read_json(&*self.process, request.borrowed(), is_cast);
-        let read = catch_unwind(AssertUnwindSafe(read)).map_err(|_| undecodable(message))??;
-        let body = Bytes::copy_from_slice(&read.body);
-        Ok(Some(Tagged { tag: read.tag.to_owned(), version: read.version, body }))
+        self.checks().translate(message, is_cast)
     }
-}
 
-fn unsupported(message: &Tagged) -> JsonError {
-    CallError::Unsupported { tag: message.tag.clone(), version: message.version }.into()
-}
-
-fn undecodable(message: &Tagged) -> JsonError {
-    CallError::Decode { tag: message.tag.clone(), version: message.version }.into()
+    fn checks(&self) -> Checks<'_> {
+        let process = &self.process;
+        Checks { system: &process.system, messages: &process.routes.messages, role: process.logged_as() }
+    }
 }
 
 impl<S: GenServer> Drop for Stepped<S> {
     fn drop(&mut self) {
         let accepted = self.process.mailbox.close(&Exit::Shutdown);
-        let waiting: Vec<_> = self.taken.drain().chain(accepted).collect();
+        let waiting = (self.taken.drain(), accepted);
         let owned = (self.core.take(), std::mem::replace(&mut self.turn, Turn::None), waiting);
         contain(|| scope::enter(&mut self.scope, || drop(owned)));
         self.process.ended(&Exit::Shutdown);

@@ -74,11 +74,6 @@ impl<S: 'static> Queued<S> {
             Entry::Casts(mut casts) => casts.seal_next(),
         }
     }
-
-    pub(crate) fn into_letters(self) -> impl Iterator<Item = Letter<S>> {
-        let mut left = Some(self);
-        std::iter::from_fn(move || left.as_mut()?.split().or_else(|| left.take().map(Self::seal)))
-    }
 }
 
 /// A number of messages, and of bytes they hold on to.
@@ -192,8 +187,20 @@ impl<S: 'static> Taken<S> {
     }
 
     /// Everything not begun, to be refused.
-    pub(crate) fn drain(&mut self) -> impl Iterator<Item = Letter<S>> {
-        self.system.drain(..).chain(self.batch.drain(..).flat_map(Queued::into_letters))
+    ///
+    /// Iterator adapters would be compiled for each type of server, at about 100 functions.
+    pub(crate) fn drain(&mut self) -> Vec<Letter<S>> {
+        let mut letters = Vec::new();
+        while let Some(letter) = self.system.pop_front() {
+            letters.push(letter);
+        }
+        while let Some(mut queued) = self.batch.pop_front() {
+            while let Some(letter) = queued.split() {
+                letters.push(letter);
+            }
+            letters.push(queued.seal());
+        }
+        letters
     }
 }
 

@@ -260,9 +260,14 @@ impl Traced {
     /// Runs a piece of it. `body` stands here once, so that it becomes part of its caller: most messages are part of no trace.
     #[inline]
     pub(crate) fn run<T>(&self, body: impl FnOnce() -> T) -> T {
-        let part = self.0.as_deref();
-        let _entered = part.map(|part| (part.span.enter(), FailOnPanic(&part.span)));
-        part.map_or(&NO_TRACE, |part| &part.parent).within(body)
+        let (_entered, trace) = self.enter();
+        trace.within(body)
+    }
+
+    #[inline]
+    fn enter(&self) -> (Option<(tracing::span::Entered<'_>, FailOnPanic<'_>)>, &Trace) {
+        let Some(part) = &self.0 else { return (None, &NO_TRACE) };
+        (Some((part.span.enter(), FailOnPanic(&part.span))), &part.parent)
     }
 
     /// Gives its span the status `ERROR`.

@@ -56,9 +56,6 @@ impl Api {
     {
         let (flow, input, output) = flow.with_schemas();
         let kind = flow.name();
-        if !self.endpoints.contains_key(&Path::of(&["workflows", kind])) {
-            self.add_status::<()>(kind, None);
-        }
         self.add_to_run(
             Action::Start,
             &[kind],
@@ -71,9 +68,17 @@ impl Api {
             move |operation| describe_result(output, operation),
             result::<O>,
         );
+        self.add_untyped(kind);
+        self
+    }
+
+    /// The endpoints that do not depend on the types of a workflow.
+    fn add_untyped(&mut self, kind: &str) {
+        if !self.endpoints.contains_key(&Path::of(&["workflows", kind])) {
+            self.add_status::<()>(kind, None);
+        }
         self.add_to_run(Action::Read, &[kind, "progress"], describe_progress, progress);
         self.add_to_run(Action::Cancel, &[kind, "cancel"], describe_cancel, cancel);
-        self
     }
 
     /// Lists `GET /workflows/{kind}/{key}`, with the run's view beside its status.

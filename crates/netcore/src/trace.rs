@@ -130,16 +130,16 @@ impl Trace {
     /// Runs `body` in this trace.
     #[inline]
     pub fn within<T>(&self, body: impl FnOnce() -> T) -> T {
-        struct Restore(Option<State>);
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                STATE.set(self.0.take());
-            }
-        }
-        let _restore = self.0.as_deref().map(|(context, state)| {
-            Restore(STATE.replace(state.clone().map(|state| (context.trace_id, state))))
+        let _entered = self.enter();
+        body()
+    }
+
+    #[inline]
+    fn enter(&self) -> (Option<OuterContext>, Option<OuterState>) {
+        let state = self.0.as_deref().map(|(context, state)| {
+            OuterState(STATE.replace(state.clone().map(|state| (context.trace_id, state))))
         });
-        within(self.context(), body)
+        (enter(self.context()), state)
     }
 
     /// Runs a future in this trace.
@@ -172,16 +172,33 @@ pub fn current() -> Option<TraceContext> {
 /// Runs `body` in a trace context, or in none.
 #[inline]
 pub fn within<T>(context: Option<TraceContext>, body: impl FnOnce() -> T) -> T {
-    struct Restore(Option<TraceContext>);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            CURRENT.set(self.0);
-        }
-    }
+    let _entered = enter(context);
+    body()
+}
+
+#[inline]
+fn enter(context: Option<TraceContext>) -> Option<OuterContext> {
     // Most messages are part of no trace, and those before them were of none.
     let changes = context.is_some() || CURRENT.get().is_some();
-    let _restore = changes.then(|| Restore(CURRENT.replace(context)));
-    body()
+    changes.then(|| OuterContext(CURRENT.replace(context)))
+}
+
+/// Becomes the thread's context again when it is dropped.
+struct OuterContext(Option<TraceContext>);
+
+impl Drop for OuterContext {
+    fn drop(&mut self) {
+        CURRENT.set(self.0);
+    }
+}
+
+/// The same for its state.
+struct OuterState(Option<State>);
+
+impl Drop for OuterState {
+    fn drop(&mut self) {
+        STATE.set(self.0.take());
+    }
 }
 
 /// Runs a future in a trace context, or in none.

@@ -33,15 +33,12 @@
 
 mod checks;
 
-use std::any::type_name;
-
 pub use self::checks::{Changed, verify};
 use crate::cbor::Form;
 
 /// Whether a type is serde's buffer. The compiler folds this to a constant.
 #[inline]
-pub(crate) fn is_buffer<T>() -> bool {
-    let name = type_name::<T>();
+pub(crate) fn is_buffer(name: &str) -> bool {
     name.starts_with("serde") && (name.ends_with("Content") || name.ends_with("Content<'_>"))
 }
 
@@ -61,8 +58,8 @@ pub(crate) fn is_derived_wrapper(type_name: &str) -> bool {
 }
 
 /// Whether this visitor reads the tag of an enum with `tag` and `content`.
-pub(crate) fn reads_adjacent_tag<V>() -> bool {
-    type_name::<V>().contains("AdjacentlyTagged")
+pub(crate) fn reads_adjacent_tag(visitor: &str) -> bool {
+    visitor.contains("AdjacentlyTagged")
 }
 
 /// Whether this visitor rejects an unfit sample without a panic or another effect.
@@ -147,8 +144,8 @@ pub(crate) const RAW_JSON: &str = "$serde_json::private::RawValue";
 
 /// Whether this visitor reads a `Decimal`. The compiler folds this to a constant.
 #[inline]
-pub(crate) fn reads_decimal<V>() -> bool {
-    type_name::<V>().starts_with("rust_decimal")
+pub(crate) fn reads_decimal(visitor: &str) -> bool {
+    visitor.starts_with("rust_decimal")
 }
 
 /// Whether this type is a `Decimal`, or has one among its parameters.

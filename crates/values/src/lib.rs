@@ -72,6 +72,9 @@
 //! **Stored bytes depend only on the value and its type.** They never depend on where the sources lie. Whatever is assumed
 //! of another crate stands in [`assumptions`], with its test.
 //!
+//! **Compile a rule once.** A generic function is compiled for each type of a program. So it only puts its value behind a trait of
+//! `erased.rs`, unless each message passes through it.
+//!
 //! **Two deserialisers probe types.** The one in `signature` has no data, and finds what a type asks for. The one in `keys` reads a
 //! stored key, and notes where each part lies.
 //!
@@ -89,6 +92,7 @@
 pub mod assumptions;
 pub mod body;
 pub mod cbor;
+mod erased;
 pub mod hash;
 #[cfg(feature = "json")]
 pub mod json;

@@ -20,9 +20,9 @@ use crate::format::payload::Payload;
 use crate::format::summary::RunInfo;
 use crate::format::task::TASK_PREFIX;
 use crate::format::wire::KIND_PREFIX;
-use crate::queue::{self, Limits, QUEUE_PREFIX, Retired};
+use crate::queue::{self, Limits, QUEUE_PREFIX};
+use crate::server::ResultType;
 use crate::server::views::UNINDEXED_PREFIX;
-use crate::server::{self, ResultType};
 
 /// A kind of workflows with the input `I` and the result `O`. Its handle is [`Workflows`].
 pub struct Flow<I, O> {
@@ -52,7 +52,7 @@ impl<I, O> Flow<I, O> {
     {
         View {
             flow: self.name,
-            indexes_in: |kind| Some(&mut kind.downcast_mut::<Kind<I, O>>()?.indexes),
+            indexes_in: |kind| Some(&mut kind.downcast_mut::<Kind<I, O>>()?.settings.indexes),
             value: PhantomData,
         }
     }
@@ -62,20 +62,12 @@ impl<I, O> Flow<I, O> {
     /// # Errors
     ///
     /// [`SpawnError::AlreadySpawned`], or [`SpawnError::Schedule`].
-    #[expect(deprecated, reason = "the engine decides which of its turns commit")]
-    pub fn declare(self, node: &Service, mut kind: Kind<I, O>) -> Result<(), SpawnError>
+    pub fn declare(self, node: &Service, kind: Kind<I, O>) -> Result<(), SpawnError>
     where
         I: Serialize + DeserializeOwned + 'static,
         O: Serialize + 'static,
     {
-        kind.is_strict = true;
-        let store = node.caller();
-        let stored_as = [KIND_PREFIX, self.name].concat();
-        let definition = Arc::new(kind.define(&store, self.name)?);
-        node.stand_in(QUEUE_PREFIX, Retired::kind(store));
-        node.declare(&stored_as, server::kind(Arc::clone(&definition)))?;
-        server::start_keeper(&definition);
-        Ok(())
+        kind.settings.declare(node, self.name)
     }
 }
 

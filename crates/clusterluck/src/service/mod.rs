@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use control::process::Signals;
 use gossip::{LeaveError, Operation};
-use netkernel::{Address, Stopped, host};
+use netkernel::{Address, BoxFuture, Stopped, host};
 use thiserror::Error;
 use tokio::time::Instant;
 
@@ -194,7 +194,13 @@ impl Cluster {
     }
 
     /// Completes only if it cannot listen.
-    async fn export(&self, address: Option<Address>) -> RunError {
+    ///
+    /// The box keeps its code out of the crate that awaits it.
+    fn export(&self, address: Option<Address>) -> BoxFuture<'_, RunError> {
+        Box::pin(self.serve_metrics(address))
+    }
+
+    async fn serve_metrics(&self, address: Option<Address>) -> RunError {
         match (self.exporter().await, address) {
             (Ok(Some(mut exporter)), _) => {
                 tracing::info!(address = %exporter.address(), "serving /metrics, /ready and /live");

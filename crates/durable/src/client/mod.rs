@@ -16,6 +16,7 @@ mod merge;
 mod methods;
 pub(crate) mod query;
 pub(crate) mod registers;
+mod row_reader;
 pub(crate) mod scan;
 pub(crate) mod tool_query;
 pub(crate) mod transaction;

@@ -1,27 +1,24 @@
-//! Paging through a collection or an index from outside, by merging the pages of one shard or of all.
+//! Paging through a collection or an index from outside.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shards::rows::{Page, Span};
-use shards::{KeyHash, ShardMap};
-use values::keys::{self, KeyModel, KeyTraits, KeyType, Order};
+use shards::rows::Span;
+use values::keys::{KeyModel, KeyTraits, KeyType, Order};
 use values::stored;
 
-use super::merge::Merge;
+use super::row_reader::RowReader;
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::cursor;
-use crate::format::encoding::ranges::{Scan, Selection, Step};
+use crate::format::encoding::ranges::Selection;
 use crate::format::encoding::{self, ordered};
-use crate::format::wire::{Operation, Table};
+use crate::format::wire::Table;
 
 /// The rows of a [collection](crate::Durable::rows) or an [index](crate::Durable::index), in ascending order.
 ///
@@ -44,45 +41,15 @@ use crate::format::wire::{Operation, Table};
 /// ```
 #[must_use = "nothing is read until `next` or `take` is awaited"]
 pub struct Query<K, V> {
-    client: Arc<Client>,
-    table: Result<Table, Error>,
-    model: KeyModel,
-    selection: Selection,
-    /// The cursor to begin at, until the store is known.
-    start: Option<String>,
-    /// The last row that was returned.
-    last: Option<Bytes>,
-    timeout: Option<Duration>,
-    /// The store that `shards` belongs to. After a restore the query continues in the new one.
-    store: Option<ShardMap>,
-    scan: Option<Box<Scan>>,
-    shards: Merge,
-    /// The rows that `shards` has yet to give.
-    merging: Option<Span>,
-    /// Rows that a failed or cancelled `take` has read. The next call returns them.
-    taken: VecDeque<(Bytes, Bytes)>,
-    key_type: KeyType,
+    reader: RowReader,
     rows: PhantomData<fn() -> (K, V)>,
 }
 
 impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     pub(crate) fn new(client: Arc<Client>, table: Result<Table, Error>) -> Self {
-        Self {
-            client,
-            table,
-            model: KeyModel::of::<K>(Order::Unknown),
-            selection: Selection::default(),
-            start: None,
-            last: None,
-            timeout: None,
-            store: None,
-            scan: None,
-            shards: Merge::default(),
-            merging: None,
-            taken: VecDeque::new(),
-            key_type: KeyType::reading::<K>(),
-            rows: PhantomData,
-        }
+        let reader =
+            RowReader::new(client, table, KeyModel::of::<K>(Order::Unknown), KeyType::reading::<K>());
+        Self { reader, rows: PhantomData }
     }
 
     /// Leaves the rows with keys in this range.
@@ -100,7 +67,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
 
     /// Reads in descending order.
     pub fn rev(mut self) -> Self {
-        self.selection.is_reverse = !self.selection.is_reverse;
+        self.reader.selection.is_reverse = !self.reader.selection.is_reverse;
         self.restart()
     }
 
@@ -108,7 +75,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     ///
     /// Nothing is sorted in memory, so it reads any number of rows with any type of key.
     pub fn in_stored_order(mut self) -> Self {
-        self.selection.is_as_stored = true;
+        self.reader.selection.is_as_stored = true;
         self.restart()
     }
 
@@ -124,20 +91,23 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
 
     /// Begins after the row of a [`cursor`](Self::cursor). That of another collection, index or store fails as [`Error::Invalid`].
     pub fn after(mut self, cursor: &str) -> Self {
-        (self.start, self.last) = (Some(cursor.to_owned()), None);
+        (self.reader.start, self.reader.last) = (Some(cursor.to_owned()), None);
         self.restart()
     }
 
     /// How long to retry each page. Default 5 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = Some(timeout);
+        self.reader.timeout = Some(timeout);
         self
     }
 
     /// An opaque text for [`after`](Self::after), which is safe in a URL. `None` before the first row.
     #[must_use]
     pub fn cursor(&self) -> Option<String> {
-        Some(cursor::write(self.last.as_ref()?, &(self.store?.store().id, self.table.as_ref().ok()?)))
+        Some(cursor::write(
+            self.reader.last.as_ref()?,
+            &(self.reader.store?.store().id, self.reader.table.as_ref().ok()?),
+        ))
     }
 
     /// The next row, or `None` at the end. It is cancel safe.
@@ -147,11 +117,11 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     /// After [`Error::Unavailable`] and [`Error::IndexIncomplete`] the next call continues at the same place, and after
     /// [`Error::UnreadableState`] at the next row. [`Error::Invalid`] for a malformed key, field, bound or cursor.
     pub async fn next(&mut self) -> Result<Option<(K, V)>, Error> {
-        self.read(1, PAGE_ROWS).await?;
-        let Some((key, value)) = self.taken.pop_front() else { return Ok(None) };
-        let row = self.decode(&key, &value);
-        self.last = Some(key);
-        row.map(Some)
+        self.reader.read(1, PAGE_ROWS).await?;
+        let Some((key, value)) = self.reader.taken.front() else { return Ok(None) };
+        let row = self.decode(key, value);
+        self.reader.pass(1);
+        Ok(Some(row?))
     }
 
     /// The next rows. They are fewer than `limit` only at the end. It is cancel safe.
@@ -160,35 +130,44 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     ///
     /// As for [`next`](Self::next), but no row is skipped.
     pub async fn take(&mut self, limit: usize) -> Result<Vec<(K, V)>, Error> {
-        self.read(limit, limit).await?;
-        let rows = self.taken.iter().take(limit).map(|(key, value)| self.decode(key, value));
-        let rows = rows.collect::<Result<Vec<_>, _>>()?;
-        self.last = self.taken.drain(..rows.len()).next_back().map(|(key, _)| key).or(self.last.take());
+        self.reader.read(limit, limit).await?;
+        let mut rows = Vec::with_capacity(limit.min(self.reader.taken.len()));
+        for (key, value) in self.reader.taken.iter().take(limit) {
+            rows.push(self.decode(key, value)?);
+        }
+        self.reader.pass(rows.len());
         Ok(rows)
     }
 
     /// A query of all rows of the same table.
     pub(super) fn whole(&self) -> Self {
-        Self { timeout: self.timeout, ..Self::new(Arc::clone(&self.client), self.table.clone()) }
+        let mut whole = Self::new(Arc::clone(&self.reader.client), self.reader.table.clone());
+        whole.reader.timeout = self.reader.timeout;
+        whole
     }
 
     /// A copy of a query that has not been read, with its direction and its cursor.
     pub(super) fn unread_copy(&self) -> Self {
-        Self { selection: self.selection.clone(), start: self.start.clone(), ..self.whole() }
+        let mut copy = self.whole();
+        copy.reader.selection = self.reader.selection.clone();
+        copy.reader.start.clone_from(&self.reader.start);
+        copy
     }
 
-    pub(crate) fn in_order(self, order: Order) -> Self {
-        Self { model: KeyModel::of::<K>(order), ..self }
+    pub(crate) fn in_order(mut self, order: Order) -> Self {
+        self.reader.model = KeyModel::of::<K>(order);
+        self
     }
 
-    pub(crate) fn with_traits(self, traits: &KeyTraits) -> Self {
-        Self { key_type: traits.key_type, ..self.in_order(traits.order) }
+    pub(crate) fn with_traits(mut self, traits: &KeyTraits) -> Self {
+        self.reader.key_type = traits.key_type;
+        self.in_order(traits.order)
     }
 
     fn within(mut self, span: Result<Span, String>, list: fn(&mut Selection) -> &mut Vec<Span>) -> Self {
         match span {
-            Ok(span) => list(&mut self.selection).push(span),
-            Err(reason) => self.table = Err(Error::invalid(reason)),
+            Ok(span) => list(&mut self.reader.selection).push(span),
+            Err(reason) => self.reader.table = Err(Error::invalid(reason)),
         }
         self.restart()
     }
@@ -197,12 +176,12 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     where
         K: Serialize,
     {
-        self.key_type = KeyType::exactly::<K>();
+        self.reader.key_type = KeyType::exactly::<K>();
         self
     }
 
     fn restart(mut self) -> Self {
-        self.store = None;
+        self.reader.store = None;
         self
     }
 
@@ -216,133 +195,13 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
                 if value.is_empty() { stored::decode(&name.encode()) } else { stored::decode_exact(value) }?,
             ))
         };
-        self.client.system.scope(decode).map_err(|_: String| encoding::unreadable::<(K, V)>())
-    }
-
-    /// Has `needed` rows in `taken`, unless there are fewer. The caller will probably want `expected`.
-    async fn read(&mut self, needed: usize, expected: usize) -> Result<(), Error> {
-        let table = self.table.clone()?;
-        loop {
-            let store = self.client.shards(self.client.deadline(self.timeout)).await?;
-            if let Some(start) = &self.start {
-                (self.last, self.start) = (Some(cursor::parse(start, &(store.store().id, &table))?), None);
-            }
-            if self.store != Some(store) {
-                (self.store, self.scan, self.merging) = (Some(store), None, None);
-            }
-            let Some((span, least)) = self.take_ready(needed)? else { return Ok(()) };
-            let wanted = expected.saturating_sub(self.taken.len()).max(least);
-            match self.page(store, &table, span, wanted).await {
-                Ok(page) => self.add(page)?,
-                Err(_) if self.client.is_outdated(&store) => {}
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// Moves rows to `taken`. If they are too few, it returns the span to read next and the least size of its page.
-    fn take_ready(&mut self, needed: usize) -> Result<Option<(Span, usize)>, Error> {
-        let scan = match &mut self.scan {
-            Some(scan) => scan,
-            None => {
-                let mut rest = self.selection.clone();
-                if let Some(last) = &self.last {
-                    rest.pass(last.clone());
-                }
-                self.taken.clear();
-                let scan = self.client.system.scope(|| Scan::new(self.model, rest));
-                self.scan.insert(Box::new(scan.map_err(Error::invalid)?))
-            }
-        };
-        while self.taken.len() < needed {
-            match scan.step() {
-                Step::Row(row) => self.taken.push_back(row),
-                Step::Read(span, least) => return Ok(Some((span, least))),
-                Step::End => break,
-            }
-        }
-        Ok(None)
-    }
-
-    fn add(&mut self, page: Page) -> Result<(), Error> {
-        let mut scan = self.scan.take().expect("it has asked for the page");
-        self.client.system.scope(|| scan.add(page)).map_err(Error::invalid)?;
-        if let Some(wrapper) = scan.missing_wrapper.take() {
-            self.client.report_unsorted(self.model.name, wrapper);
-        }
-        self.scan = Some(scan);
-        Ok(())
-    }
-
-    /// The first rows of a span, from all shards.
-    async fn page(
-        &mut self,
-        store: ShardMap,
-        table: &Table,
-        mut span: Span,
-        wanted: usize,
-    ) -> Result<Page, Error> {
-        if self.merging.as_ref() != Some(&span) {
-            let routes = match table {
-                Table::Collection { key, .. } => vec![store.owner(KeyHash::of(key.as_str()))],
-                Table::Index { .. } => store.routes().collect(),
-            };
-            self.shards = Merge::new(routes, &span);
-            self.merging = Some(span.clone());
-        }
-        while self.shards.must_fetch() {
-            self.fetch(table, wanted).await?;
-        }
-        let mut rows = Vec::new();
-        while rows.len() < wanted && !self.shards.must_fetch() {
-            let Some(row) = self.shards.pop() else {
-                self.merging = None;
-                return Ok(Page { rows, next: None });
-            };
-            rows.push(row);
-        }
-        let next = rows.last().map(|(key, _)| span.after(key));
-        span.advance(next.clone());
-        self.merging = Some(span);
-        Ok(Page { rows, next })
-    }
-
-    /// Reads a page of each shard that has none, from all at once.
-    async fn fetch(&mut self, table: &Table, wanted: usize) -> Result<(), Error> {
-        // Twice its share, so that one page of each shard is usually enough.
-        let share = wanted.min((wanted.saturating_mul(2) / self.shards.shards()).saturating_add(4));
-        let page = |rest: &Span, pages: u32| {
-            let limit = u32::try_from(share.saturating_mul(1 << pages.min(8))).unwrap_or(u32::MAX);
-            Operation::Page { table: table.clone(), span: rest.clone(), limit }
-        };
-        let range = &self.selection.as_stored();
-        let Self { client, key_type, last, .. } = self;
-        let check = |example: &[u8]| match table {
-            Table::Index { kind, name } => client.system.scope(|| {
-                if !key_type.bounds_fit([&range.from, &range.until], example) {
-                    return Err(Error::IndexIncomplete { kind: kind.clone(), index: name.clone() });
-                }
-                if last.as_ref().is_some_and(|last| !key_type.cursor_fits(last, example)) {
-                    return Err(Error::invalid(format_args!(
-                        "the cursor is from a time when the keys of the index `{name}` had another type"
-                    )));
-                }
-                Ok(())
-            }),
-            Table::Collection { .. }
-                if client.system.scope(|| key_type.bounds_fit([&range.from, &range.until], example)) =>
-            {
-                Ok(())
-            }
-            Table::Collection { .. } => Err(Error::invalid(keys::misfit::<K>())),
-        };
-        self.shards.fetch_checked(client, page, client.deadline(self.timeout), check).await
+        self.reader.client.system.scope(decode).map_err(|_: String| encoding::unreadable::<(K, V)>())
     }
 }
 
 impl<K, V> fmt::Debug for Query<K, V> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Query").field("table", &self.table).finish_non_exhaustive()
+        formatter.debug_struct("Query").field("table", &self.reader.table).finish_non_exhaustive()
     }
 }
 

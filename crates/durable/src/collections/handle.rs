@@ -375,15 +375,29 @@ pub(crate) fn in_state<T>(
     is_named: bool,
     body: impl FnOnce() -> T,
 ) -> (T, Vec<Handle>) {
-    struct Outer(Option<InState>);
-    impl Drop for Outer {
-        fn drop(&mut self) {
-            STATE.set(self.0.take());
-        }
-    }
-    let _outer = Outer(STATE.replace(Some(InState { source: source.cloned(), is_named, found: Vec::new() })));
+    let outer = Outer::enter(source, is_named);
     let result = body();
-    (result, STATE.take().map_or_else(Vec::new, |state| state.found))
+    (result, outer.leave())
+}
+
+/// Becomes the thread's state again when it is dropped.
+struct Outer(Option<InState>);
+
+impl Outer {
+    fn enter(source: Option<&Arc<Source>>, is_named: bool) -> Self {
+        Self(STATE.replace(Some(InState { source: source.cloned(), is_named, found: Vec::new() })))
+    }
+
+    /// Returns the collections that were found.
+    fn leave(self) -> Vec<Handle> {
+        STATE.take().map_or_else(Vec::new, |state| state.found)
+    }
+}
+
+impl Drop for Outer {
+    fn drop(&mut self) {
+        STATE.set(self.0.take());
+    }
 }
 
 /// Whether a state is being encoded or decoded with its field names. It is for servers in other languages.

@@ -1,6 +1,6 @@
 //! The function of an index, and the fingerprint by which a later leader recognises it.
 
-use std::any::TypeId;
+use std::any::{Any, TypeId};
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::sync::OnceLock;
@@ -14,8 +14,8 @@ use crate::format::encoding::ordered;
 use crate::format::rows::indexes::Fingerprint;
 use crate::server::contain;
 
-pub(crate) struct Function<S> {
-    values: Box<Encoder<S>>,
+pub(crate) struct Function {
+    values: Box<Encoder>,
     /// Tells it from the other functions of its program. `None` for a closure that captures values, such as settings.
     code: Option<u64>,
     /// A higher layer's promise that all functions with this revision are equal.
@@ -39,16 +39,20 @@ impl IndexValues {
     }
 }
 
-type Encoder<S> = dyn Fn(&S) -> Result<Vec<Bytes>, String> + Send + Sync;
+type Encoder = dyn Fn(&dyn Any) -> Result<Vec<Bytes>, String> + Send + Sync;
 
-impl<S: 'static> Function<S> {
-    pub(crate) fn new<F, I>(values: F, revision: Option<&str>) -> Self
+impl Function {
+    pub(crate) fn new<S: 'static, F, I>(values: F, revision: Option<&str>) -> Self
     where
         F: Fn(&S) -> I + Send + Sync + 'static,
         I: IntoIterator<Item: Serialize>,
     {
-        let encoded = move |state: &S| {
-            values(state).into_iter().take(VALUES_MAX + 1).map(|value| ordered::encode(&value)).collect()
+        let encoded = move |state: &dyn Any| {
+            let mut encoded = Vec::new();
+            for value in values(typed(state)).into_iter().take(VALUES_MAX + 1) {
+                encoded.push(ordered::encode(&value)?);
+            }
+            Ok(encoded)
         };
         Self {
             values: Box::new(encoded),
@@ -58,26 +62,26 @@ impl<S: 'static> Function<S> {
         }
     }
 
-    pub(crate) fn of_values(
+    pub(crate) fn of_values<S: 'static>(
         values: impl Fn(&S) -> IndexValues + Send + Sync + 'static,
         revision: &str,
     ) -> Self {
         Self {
-            values: Box::new(move |state| Ok(values(state).0)),
+            values: Box::new(move |state| Ok(values(typed(state)).0)),
             code: None,
             revision: Some(revision.to_owned()),
             fingerprint: OnceLock::new(),
         }
     }
 
-    pub(crate) fn of_pointer<K: Serialize + 'static>(values: fn(&S) -> Vec<K>) -> Self {
+    pub(crate) fn of_pointer<S: 'static, K: Serialize + 'static>(values: fn(&S) -> Vec<K>) -> Self {
         // Each process has the program at another address, but its functions keep their distances.
         let offset = (values as *const ()).addr().wrapping_sub((hash as *const ()).addr());
         Self { code: Some(hash(TypeId::of::<(S, K)>(), offset)), ..Self::new(values, None) }
     }
 
     /// The ordered values that a state has in the index.
-    pub(crate) fn values(&self, state: &S) -> Result<BTreeSet<Bytes>, String> {
+    pub(crate) fn values(&self, state: &dyn Any) -> Result<BTreeSet<Bytes>, String> {
         let values = contain(|| (self.values)(state)).map_err(|_| "its function panicked")??;
         if values.len() > VALUES_MAX {
             return Err(format!("a state has more than {VALUES_MAX} values"));
@@ -98,6 +102,10 @@ impl<S: 'static> Function<S> {
     }
 }
 
+fn typed<S: 'static>(state: &dyn Any) -> &S {
+    state.downcast_ref().expect("it is a state of the index's kind")
+}
+
 fn hash(types: TypeId, offset: usize) -> u64 {
     let mut hasher = Xxh3::new();
     (types, offset).hash(&mut hasher);
@@ -111,17 +119,17 @@ const VALUES_MAX: usize = 64;
 mod tests {
     use super::*;
 
-    fn in_build(build: &str, function: &Function<u8>) -> Fingerprint {
+    fn in_build(build: &str, function: &Function) -> Fingerprint {
         function.fingerprint(Some(build), &[])
     }
 
     #[test]
     fn a_function_is_recognised_only_in_its_own_build() {
-        let functions: [fn() -> Function<u8>; 4] = [
+        let functions: [fn() -> Function; 4] = [
             || Function::new(|state: &u8| Some(*state), None),
             || Function::new(|state: &u8| Some(*state / 2), None),
-            || Function::of_pointer(|state| vec![*state]),
-            || Function::of_pointer(|state| vec![*state / 2]),
+            || Function::of_pointer(|state: &u8| vec![*state]),
+            || Function::of_pointer(|state: &u8| vec![*state / 2]),
         ];
         let mut seen = Vec::new();
         for function in functions {

@@ -270,9 +270,10 @@ mod tests {
         with_leader(async |leader, _| {
             let kind =
                 Kind::<Register>::default().index("same", |_| None::<u8>).index("other", |_| None::<u8>);
+            let kind: Arc<dyn AnyKind> = Arc::new(kind);
             let registered = Registered { id: 1, version: kind.version(), next: None };
             let index = Index::new(registered.clone(), kind.fingerprint("same"));
-            leader.node.add_kind("orders", Arc::new(kind)).unwrap();
+            leader.node.add_kind("orders", kind).unwrap();
             let names = ["same", "other"].map(str::to_owned);
             let state = &mut *leader.state();
             state

@@ -1,7 +1,6 @@
 //! What a leader does with a kind, without knowing the type of its state.
 
-use std::any::Any;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use super::{Kind, Options};
 use crate::collections::{Source, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
+use crate::first_state::{self, FirstState};
 use crate::format::encoding;
 use crate::format::encoding::layout::Layout;
 use crate::format::rows::collections::Header;
@@ -21,142 +21,96 @@ use crate::format::rows::indexes::Fingerprint;
 use crate::format::rows::transactions::Values;
 use crate::indexes::function::Function;
 use crate::server::{Server, contain};
+use crate::state::State;
 use crate::turns::stored::Unsound;
 
-/// A kind of any type.
+/// A kind of any type. Most of its methods are those of `dyn AnyKind`, and so are compiled once.
 pub(crate) trait AnyKind: Send + Sync {
-    fn options(&self) -> &Options;
+    fn untyped(&self) -> &Untyped;
 
-    /// The version of its state's type.
-    fn version(&self) -> u16;
+    /// Reads a stored state with the reader at this position, and shows it to `look`.
+    fn lend(&self, system: &System, stored: &Tagged, reader: usize, look: Look<'_>) -> Result<(), String>;
 
-    /// The tag of its state's type, unless it reads states with this one.
-    fn tag_other_than(&self, tag: &str) -> Option<&'static str>;
+    /// Prepares the server of a key from its stored state, with its `init` staged.
+    fn load_stored(&self, start: Start<'_>, stored: &Tagged, reader: usize) -> Result<Loaded, Unloaded>;
 
-    /// The names of its indexes.
-    fn indexes(&self) -> Vec<&str>;
+    /// The same for a new key.
+    fn load_first(&self, start: Start<'_>) -> Result<Loaded, Error>;
+}
 
-    /// `None` if it has no such index.
-    fn fingerprint(&self, index: &str) -> Option<Fingerprint>;
+type Look<'a> = &'a mut dyn FnMut(&dyn State, Ignored);
+type Loaded = (Box<dyn Server>, Ignored);
 
-    /// The values of a stored state in each of the [`indexes`](Self::indexes) whose function succeeds. `None` if it is unreadable.
-    fn index_values(&self, system: &System, stored: &Tagged) -> Option<Vec<Option<BTreeSet<Bytes>>>>;
+/// What a server begins with, besides its state.
+pub(crate) struct Start<'a> {
+    system: &'a System,
+    effects: Effects,
+    source: &'a Arc<Source>,
+}
 
-    /// Prepares the server of a key, with its `init` staged. A first state "lacks fields" if it may be another one next time.
-    fn load(
-        &self,
-        system: &System,
-        effects: Effects,
-        source: &Arc<Source>,
-        stored: Option<&Tagged>,
-    ) -> Result<(Box<dyn Server>, Ignored), Error>;
+pub(crate) enum Unloaded {
+    /// Why its state cannot be read.
+    Unreadable(String),
+    Failed(Error),
+}
 
-    /// The paths of the collections that this build finds in a stored state. It may have added some.
-    fn collections(&self, system: &System, stored: &Tagged) -> Option<Vec<String>>;
+/// What a kind has that does not depend on the type of its state.
+pub(crate) struct Untyped {
+    tag: &'static str,
+    version: u16,
+    pub(super) options: Options,
+    /// The position of the reader for each tag and version of a stored state.
+    pub(super) readers: BTreeMap<(&'static str, u16), usize>,
+    pub(super) indexes: Vec<(String, Function)>,
+    first_state: FirstState,
+}
 
-    /// Reads a stored state, and returns its values in the indexes. So these never depend on a field that is not stored.
-    fn examine(&self, system: &System, stored: &Tagged) -> Result<(Values, Ignored), Unsound>;
+impl Untyped {
+    pub(super) fn new(tag: &'static str, version: u16) -> Self {
+        let readers = BTreeMap::from([((tag, version), 0)]);
+        Self {
+            tag,
+            version,
+            options: Options::new(),
+            readers,
+            indexes: Vec::new(),
+            first_state: FirstState::default(),
+        }
+    }
 
-    /// The values in the indexes of a state of this kind.
-    fn values(&self, state: &dyn Any) -> Result<Values, Unsound>;
-
-    /// Reads a stored state, and encodes it again.
-    fn rewrite(&self, system: &System, stored: &Tagged, form: Form) -> Result<(Bytes, Ignored), String>;
-
-    /// The state as its own type writes it. `None` if that would not show all that is stored.
-    fn to_json(&self, system: &System, stored: &Tagged) -> Option<String>;
+    fn reader(&self, stored: &Tagged) -> Result<usize, String> {
+        let reader = self.readers.get(&(encoding::tag_of(stored), stored.version));
+        reader.copied().ok_or_else(|| format!("this build has `{}` version {}", self.tag, self.version))
+    }
 }
 
 impl<S: GenServer + Wire> AnyKind for Kind<S> {
-    fn options(&self) -> &Options {
-        &self.options
+    fn untyped(&self) -> &Untyped {
+        &self.untyped
     }
 
-    fn version(&self) -> u16 {
-        S::VERSION
+    fn lend(&self, system: &System, stored: &Tagged, reader: usize, look: Look<'_>) -> Result<(), String> {
+        let (state, ignored) = self.read(system, stored, reader, None)?;
+        look(&state, ignored);
+        Ok(())
     }
 
-    fn tag_other_than(&self, tag: &str) -> Option<&'static str> {
-        self.readers.keys().all(|(known, _)| *known != tag).then_some(S::TAG)
+    fn load_stored(&self, start: Start<'_>, stored: &Tagged, reader: usize) -> Result<Loaded, Unloaded> {
+        match self.read(start.system, stored, reader, Some(start.source)) {
+            Ok((state, ignored)) => Ok((self.start(start, state).map_err(Unloaded::Failed)?, ignored)),
+            Err(reason) => Err(Unloaded::Unreadable(reason)),
+        }
     }
 
-    fn indexes(&self) -> Vec<&str> {
-        self.indexes.iter().map(|(name, _)| name.as_str()).collect()
-    }
-
-    fn fingerprint(&self, index: &str) -> Option<Fingerprint> {
-        let (_, function) = self.indexes.iter().find(|(name, _)| name == index)?;
-        let types = Vec::from_iter(self.readers.keys().copied().chain([(S::TAG, S::VERSION)]));
-        Some(function.fingerprint(self.options.build().as_deref(), &types))
-    }
-
-    fn index_values(&self, system: &System, stored: &Tagged) -> Option<Vec<Option<BTreeSet<Bytes>>>> {
-        let (state, _) = self.read(system, stored, None).ok()?;
-        Some(self.indexes.iter().map(|(_, function)| function.values(&state).ok()).collect())
-    }
-
-    fn load(
-        &self,
-        system: &System,
-        effects: Effects,
-        source: &Arc<Source>,
-        stored: Option<&Tagged>,
-    ) -> Result<(Box<dyn Server>, Ignored), Error> {
-        let key = &source.key;
-        let (state, ignored) = match stored {
-            Some(stored) => self.read(system, stored, Some(source)).map_err(|reason| {
-                let (tag, version) = (encoding::tag_of(stored).to_owned(), stored.version);
-                source.report_unreadable(format!(
-                    "the stored `{tag}` version {version} does not fit: {reason}"
-                ));
-                Error::UnreadableState { tag, version }
-            })?,
-            None => {
-                let (state, varies) = contain(|| self.first_state.of(key.name()))?;
-                let mut ignored = Ignored::default();
-                ignored.lacks_fields = varies;
-                (state, ignored)
-            }
-        };
-        let server = Stepped::new(system, state, key.clone(), effects).map_err(Error::invalid)?;
-        Ok((
-            Box::new(server.counted_as("durable", key.kind()).resources(self.options.resources.clone())),
-            ignored,
-        ))
-    }
-
-    fn collections(&self, system: &System, stored: &Tagged) -> Option<Vec<String>> {
-        let (encoded, _) = self.rewrite(system, stored, Form::Compact).ok()?;
-        Some(Header::all_in(&stored::decode(&encoded).ok()?).into_iter().map(|(path, _)| path).collect())
-    }
-
-    fn examine(&self, system: &System, stored: &Tagged) -> Result<(Values, Ignored), Unsound> {
-        let (state, ignored) = self.read(system, stored, None).map_err(Unsound::Unreadable)?;
-        Ok((self.values(&state)?, ignored))
-    }
-
-    fn values(&self, state: &dyn Any) -> Result<Values, Unsound> {
-        let state = state.downcast_ref().expect("it is a state of this kind");
-        let values = |(name, index): &(String, Function<S>)| {
-            let values = index.values(state);
-            Ok((name.clone(), values.map_err(|reason| Unsound::Index { name: name.clone(), reason })?))
-        };
-        self.indexes.iter().map(values).collect()
-    }
-
-    fn rewrite(&self, system: &System, stored: &Tagged, form: Form) -> Result<(Bytes, Ignored), String> {
-        let (state, ignored) = self.read(system, stored, None)?;
-        let encoded = contain(|| in_state(None, true, || forms::encode_as(&state, form)).0);
-        Ok((encoded.map_err(|error| error.to_string())??, ignored))
-    }
-
-    fn to_json(&self, system: &System, stored: &Tagged) -> Option<String> {
-        let rewrite = |body: &[u8], form| {
-            self.rewrite(system, &Tagged { body: Bytes::copy_from_slice(body), ..stored.clone() }, form)
-        };
-        let is_whole = |ignored: &Ignored| matches!(Unknown::of(&stored.body, ignored, &rewrite), Ok(None));
-        let (state, _) = self.read(system, stored, None).ok().filter(|(_, ignored)| is_whole(ignored))?;
-        contain(|| in_state(None, false, || system.encode_json(&state)).0).ok()?.ok()
+    fn load_first(&self, start: Start<'_>) -> Result<Loaded, Error> {
+        let (key, mut ignored) = (start.source.key.name(), Ignored::default());
+        let state = contain(|| {
+            let state = (self.begin)(key);
+            let again = || first_state::encoded(&(self.begin)(key));
+            ignored.lacks_fields = self.untyped.first_state.varies(key, &state, &again);
+            state
+        })?;
+        Ok((self.start(start, state)?, ignored))
     }
 }
 
@@ -166,12 +120,154 @@ impl<S: GenServer + Wire> Kind<S> {
         &self,
         system: &System,
         stored: &Tagged,
+        reader: usize,
         source: Option<&Arc<Source>>,
     ) -> Result<(S, Ignored), String> {
-        let read = self.readers.get(&(encoding::tag_of(stored), stored.version));
-        let read = read.ok_or_else(|| format!("this build has `{}` version {}", S::TAG, S::VERSION))?;
-        let state = contain(|| in_state(source, encoding::is_named(stored), || read(system, stored)).0);
-        state.unwrap_or_else(|_| Err("decoding it panicked".to_owned()))
+        let read = || self.readers[reader](system, stored);
+        match contain(|| in_state(source, encoding::is_named(stored), read).0) {
+            Ok(state) => state,
+            Err(_) => Err("decoding it panicked".to_owned()),
+        }
+    }
+
+    fn start(
+        &self,
+        Start { system, effects, source }: Start<'_>,
+        state: S,
+    ) -> Result<Box<dyn Server>, Error> {
+        let (key, resources) = (&source.key, self.untyped.options.resources.clone());
+        match Stepped::new(system, state, key.clone(), effects) {
+            Ok(server) => Ok(Box::new(server.counted_as("durable", key.kind()).resources(resources))),
+            Err(error) => Err(Error::invalid(error)),
+        }
+    }
+}
+
+impl dyn AnyKind + '_ {
+    pub(crate) fn options(&self) -> &Options {
+        &self.untyped().options
+    }
+
+    /// The version of its state's type.
+    pub(crate) fn version(&self) -> u16 {
+        self.untyped().version
+    }
+
+    /// The tag of its state's type, unless it reads states with this one.
+    pub(crate) fn tag_other_than(&self, tag: &str) -> Option<&'static str> {
+        let kind = self.untyped();
+        kind.readers.keys().all(|(known, _)| *known != tag).then_some(kind.tag)
+    }
+
+    /// The names of its indexes.
+    pub(crate) fn indexes(&self) -> Vec<&str> {
+        self.untyped().indexes.iter().map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// `None` if it has no such index.
+    pub(crate) fn fingerprint(&self, index: &str) -> Option<Fingerprint> {
+        let kind = self.untyped();
+        let (_, function) = kind.indexes.iter().find(|(name, _)| name == index)?;
+        let types = Vec::from_iter(kind.readers.keys().copied().chain([(kind.tag, kind.version)]));
+        Some(function.fingerprint(kind.options.build().as_deref(), &types))
+    }
+
+    /// The values of a stored state in each of the [`indexes`](Self::indexes) whose function succeeds. `None` if it is unreadable.
+    pub(crate) fn index_values(
+        &self,
+        system: &System,
+        stored: &Tagged,
+    ) -> Option<Vec<Option<BTreeSet<Bytes>>>> {
+        let indexes = &self.untyped().indexes;
+        self.with_state(system, stored, |state, _| {
+            indexes.iter().map(|(_, function)| function.values(state).ok()).collect()
+        })
+        .ok()
+    }
+
+    /// Prepares the server of a key, with its `init` staged. A first state "lacks fields" if it may be another one next time.
+    pub(crate) fn load(
+        &self,
+        system: &System,
+        effects: Effects,
+        source: &Arc<Source>,
+        stored: Option<&Tagged>,
+    ) -> Result<Loaded, Error> {
+        let start = Start { system, effects, source };
+        let Some(stored) = stored else { return self.load_first(start) };
+        let reader = self.untyped().reader(stored).map_err(Unloaded::Unreadable);
+        reader.and_then(|reader| self.load_stored(start, stored, reader)).map_err(|unloaded| match unloaded {
+            Unloaded::Failed(error) => error,
+            Unloaded::Unreadable(reason) => {
+                let (tag, version) = (encoding::tag_of(stored).to_owned(), stored.version);
+                source.report_unreadable(format!(
+                    "the stored `{tag}` version {version} does not fit: {reason}"
+                ));
+                Error::UnreadableState { tag, version }
+            }
+        })
+    }
+
+    /// The paths of the collections that this build finds in a stored state. It may have added some.
+    pub(crate) fn collections(&self, system: &System, stored: &Tagged) -> Option<Vec<String>> {
+        let (encoded, _) = self.rewrite(system, stored, Form::Compact).ok()?;
+        Some(Header::all_in(&stored::decode(&encoded).ok()?).into_iter().map(|(path, _)| path).collect())
+    }
+
+    /// Reads a stored state, and returns its values in the indexes. So these never depend on a field that is not stored.
+    pub(crate) fn examine(&self, system: &System, stored: &Tagged) -> Result<(Values, Ignored), Unsound> {
+        self.with_state(system, stored, |state, ignored| Ok((self.values(state)?, ignored)))
+            .map_err(Unsound::Unreadable)?
+    }
+
+    /// The values in the indexes of a state of this kind.
+    pub(crate) fn values(&self, state: &dyn State) -> Result<Values, Unsound> {
+        let values = |(name, index): &(String, Function)| {
+            let values = index.values(state);
+            Ok((name.clone(), values.map_err(|reason| Unsound::Index { name: name.clone(), reason })?))
+        };
+        self.untyped().indexes.iter().map(values).collect()
+    }
+
+    /// Reads a stored state, and encodes it again.
+    pub(crate) fn rewrite(
+        &self,
+        system: &System,
+        stored: &Tagged,
+        form: Form,
+    ) -> Result<(Bytes, Ignored), String> {
+        self.with_state(system, stored, |state, ignored| {
+            let encoded = contain(|| in_state(None, true, || state.to_sorted_cbor(form)).0);
+            let encoded = encoded.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+            Ok((encoded.into(), ignored))
+        })?
+    }
+
+    /// The state as its own type writes it. `None` if that would not show all that is stored.
+    pub(crate) fn to_json(&self, system: &System, stored: &Tagged) -> Option<String> {
+        let rewrite = |body: &[u8], form| {
+            self.rewrite(system, &Tagged { body: Bytes::copy_from_slice(body), ..stored.clone() }, form)
+        };
+        self.with_state(system, stored, |state, ignored| {
+            if !matches!(Unknown::of(&stored.body, &ignored, &rewrite), Ok(None)) {
+                return None;
+            }
+            contain(|| in_state(None, false, || state.to_json(system)).0).ok()?.ok()
+        })
+        .ok()?
+    }
+
+    /// Returns what `look` makes of a stored state.
+    fn with_state<T>(
+        &self,
+        system: &System,
+        stored: &Tagged,
+        look: impl Fn(&dyn State, Ignored) -> T,
+    ) -> Result<T, String> {
+        let mut seen = None;
+        let reader = self.untyped().reader(stored)?;
+        self.lend(system, stored, reader, &mut |state, ignored| seen = Some(look(state, ignored)))?;
+        Ok(seen.expect("a state that was read is shown"))
     }
 }
 

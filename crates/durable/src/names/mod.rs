@@ -131,7 +131,7 @@ impl<S: GenServer + Wire> Server<S> {
         if let Some((tag, version)) = Routes::<S>::upgrade_hiding_err() {
             return Err(SpawnError::HiddenErr { kind: self.name.to_owned(), tag: tag.to_owned(), version });
         }
-        SpawnError::check_names(AnyKind::indexes(kind))
+        SpawnError::check_names(<dyn AnyKind>::indexes(kind))
     }
 
     /// Lets a node run this kind. **A handler that returns `Err` rolls its turn back**, and its caller gets that reply.

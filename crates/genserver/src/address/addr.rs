@@ -83,7 +83,7 @@ impl<S: GenServer> Addr<S> {
         M::Reply: Serialize + DeserializeOwned,
     {
         match self.whereabouts() {
-            Whereabouts::Here(process) if process.routes.call_route(M::TAG, M::VERSION).is_none() => {
+            Whereabouts::Here(process) if process.routes.messages.call(M::TAG, M::VERSION).is_none() => {
                 Call::failed(CallError::Unsupported { tag: M::TAG.to_owned(), version: M::VERSION })
             }
             Whereabouts::Here(process) => Call::here(process, message),
@@ -100,7 +100,7 @@ impl<S: GenServer> Addr<S> {
     {
         let failed = |reason, message| Cast::failed(CastError::new(reason, message));
         match self.whereabouts() {
-            Whereabouts::Here(process) if process.routes.cast_route(M::TAG, M::VERSION).is_none() => {
+            Whereabouts::Here(process) if process.routes.messages.cast(M::TAG, M::VERSION).is_none() => {
                 failed(CastFailure::Unsupported { tag: M::TAG, version: M::VERSION }, message)
             }
             Whereabouts::Here(process) => Cast::here(process, message),
@@ -239,16 +239,20 @@ pub(crate) fn system_in_scope() -> Option<System> {
     READING.with_borrow(Clone::clone).or_else(scope::system)
 }
 
-/// Runs `body`, in which addresses that are read belong to `system`.
-pub(crate) fn reading<T>(system: &System, body: impl FnOnce() -> T) -> T {
-    struct Restore(Option<System>);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            READING.set(self.0.take());
-        }
+/// Until it is dropped, addresses that are read belong to a system. It holds the outer one.
+pub(crate) struct Reading(Option<System>);
+
+impl Reading {
+    #[inline]
+    pub(crate) fn enter(system: &System) -> Self {
+        Self(READING.replace(Some(system.clone())))
     }
-    let _restore = Restore(READING.replace(Some(system.clone())));
-    body()
+}
+
+impl Drop for Reading {
+    fn drop(&mut self) {
+        READING.set(self.0.take());
+    }
 }
 
 const NO_SYSTEM: &str =

@@ -16,7 +16,7 @@ pub use local::LocalAddr;
 pub use many::Multicall;
 pub use recipient::{Recipient, ReplyRecipient};
 
-pub(crate) use addr::{reading, system_in_scope};
+pub(crate) use addr::{Reading, system_in_scope};
 pub(crate) use call::Limit;
 pub(crate) use destination::{Destination, Server, reader};
 pub(crate) use target::Waiting;

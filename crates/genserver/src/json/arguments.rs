@@ -7,19 +7,43 @@ use serde::de::{DeserializeOwned, DeserializeSeed, Error, IgnoredAny, SeqAccess}
 use serde_json::de::StrRead;
 use serde_json::{Deserializer, Result, from_str};
 
-/// `M` is a struct with the fields `names`, or a unit struct if there are none.
-pub(super) fn read<M: DeserializeOwned>(text: &str, names: &[&str]) -> Result<M> {
+/// Receives a message of any type. It is an `Option` of that type.
+pub(super) trait Target {
+    fn read(&mut self, text: &str) -> Result<()>;
+
+    /// Reads the text as the value of the only field.
+    fn read_bare(&mut self, text: &str) -> Result<()>;
+}
+
+impl<M: DeserializeOwned> Target for Option<M> {
+    fn read(&mut self, text: &str) -> Result<()> {
+        *self = Some(from_str(text)?);
+        Ok(())
+    }
+
+    fn read_bare(&mut self, text: &str) -> Result<()> {
+        let mut json = Deserializer::from_str(text);
+        *self = Some(M::deserialize(SeqAccessDeserializer::new(OneValue(Some(&mut json))))?);
+        json.end()
+    }
+}
+
+/// The message is a struct with the fields `names`, or a unit struct if there are none. `None` if it is no list of arguments.
+pub(super) fn read(text: &str, names: Option<&[&str]>, message: &mut dyn Target) -> Result<()> {
+    let Some(names) = names else { return message.read(text) };
     match names {
-        [] if is_empty(text) => from_str("null"),
+        [] if is_empty(text) => message.read("null"),
         // serde's error would name the struct, which the caller does not know.
-        [] => from_str(text).map_err(|_| Error::custom("it takes no arguments")),
+        [] => message.read(text).map_err(|_| Error::custom("it takes no arguments")),
         // If both forms fit, the name wins. If neither does, the error is about the form that the caller meant.
-        [name] if has_only_key(text, name) => from_str(text).or_else(|error| bare(text).or(Err(error))),
-        [name] => bare(text).or_else(|error| {
-            from_str(text).map_err(|_| Error::custom(format_args!("argument `{name}`: {error}")))
+        [name] if has_only_key(text, name) => {
+            message.read(text).or_else(|error| message.read_bare(text).or(Err(error)))
+        }
+        [name] => message.read_bare(text).or_else(|error| {
+            message.read(text).map_err(|_| Error::custom(format_args!("argument `{name}`: {error}")))
         }),
-        _ if from_str::<()>(text).is_ok() => from_str("{}"),
-        _ => from_str(text),
+        _ if from_str::<()>(text).is_ok() => message.read("{}"),
+        _ => message.read(text),
     }
 }
 
@@ -34,13 +58,6 @@ fn has_only_key(text: &str, name: &str) -> bool {
 /// `None` unless the text is an object.
 fn keys(text: &str) -> Option<BTreeMap<String, IgnoredAny>> {
     from_str(text).ok()
-}
-
-/// Reads the text as the value of the only field.
-fn bare<M: DeserializeOwned>(text: &str) -> Result<M> {
-    let mut json = Deserializer::from_str(text);
-    let message = M::deserialize(SeqAccessDeserializer::new(OneValue(Some(&mut json))))?;
-    json.end().map(|()| message)
 }
 
 /// A sequence whose only element is a whole JSON text.

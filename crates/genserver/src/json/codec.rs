@@ -9,7 +9,7 @@ use values::json::exact::{self, Narrowing};
 use values::json::unknown_argument;
 use values::signature::shape_of;
 
-use super::arguments;
+use super::arguments::{self, Target};
 use super::outside::{JsonFailure, JsonRequest};
 use crate::message::Wire;
 use crate::remote::body;
@@ -30,27 +30,48 @@ impl Codec {
 }
 
 fn read<M: Wire>(text: &str) -> Result<Bytes, String> {
-    let parse = |text: &str| match M::ARGUMENTS {
-        Some(names) => arguments::read::<M>(text, names),
-        None => serde_json::from_str(text),
-    };
-    let message = parse(text).map_err(|error| shortened(&error.to_string()))?;
-    let rewrite = |text: &str| serde_json::to_string(&parse(text).ok()?).ok();
+    let mut message = None;
+    read_exact(text, M::ARGUMENTS, &mut message, rewrite::<M>)?;
+    let Some(message) = &message else { unreachable!("it was read") };
+    match body::encode_value::<M>(message, Purpose::Commit, None) {
+        Ok(body) => Ok(body),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// `rewrite` reads a text as the message's type, and writes it again.
+fn read_exact(
+    text: &str,
+    names: Option<&[&str]>,
+    message: &mut dyn Target,
+    rewrite: fn(&str) -> Option<String>,
+) -> Result<(), String> {
+    arguments::read(text, names, message).map_err(|error| shortened(&error.to_string()))?;
     let markers = &text[text.trim_end().len()..];
     let is_from_person = markers.ends_with(JsonRequest::STRICT) && !markers.contains(FROM_PYTHON);
     exact::check(text, if is_from_person { Narrowing::Rejected } else { Narrowing::Allowed }, &rewrite)?;
     if markers.contains(JsonRequest::STRICT)
-        && let Some(field) = unknown_argument(text, M::ARGUMENTS.unwrap_or_default(), &rewrite)
+        && let Some(field) = unknown_argument(text, names.unwrap_or_default(), &rewrite)
     {
         return Err(format!("unknown field `{field}`"));
     }
-    body::encode_value(&message, Purpose::Commit, None).map_err(|error| error.to_string())
+    Ok(())
+}
+
+fn rewrite<M: Wire>(text: &str) -> Option<String> {
+    let mut message = None::<M>;
+    arguments::read(text, M::ARGUMENTS, &mut message).ok()?;
+    let Some(message) = &message else { unreachable!("it was read") };
+    serde_json::to_string(message).ok()
 }
 
 /// A reply in JSON, or why it cannot be written.
 pub(crate) fn written<R: Serialize>(reply: &R) -> Result<String, JsonFailure> {
-    let unwritable = |error| JsonFailure::Reply { reason: format!("cannot be written in JSON: {error}") };
-    serde_json::to_string(reply).map_err(unwritable)
+    or_unwritable(serde_json::to_string(reply))
+}
+
+fn or_unwritable(written: serde_json::Result<String>) -> Result<String, JsonFailure> {
+    written.map_err(|error| JsonFailure::Reply { reason: format!("cannot be written in JSON: {error}") })
 }
 
 /// Begins each marker that the Python package appends. Some of those have [`JsonRequest::STRICT`] in them.

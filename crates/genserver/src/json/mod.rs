@@ -248,8 +248,19 @@ impl System {
         message: JsonMessage<'_>,
         is_cast: bool,
     ) -> Result<Encoded<'static>, JsonError> {
+        self.read_json_among(process.taken(), &|| process.label(), message, is_cast)
+    }
+
+    /// The same for a server that takes these messages. `label` returns its name in errors.
+    pub(crate) fn read_json_among(
+        &self,
+        taken: Vec<Taken>,
+        label: &dyn Fn() -> String,
+        message: JsonMessage<'_>,
+        is_cast: bool,
+    ) -> Result<Encoded<'static>, JsonError> {
         let JsonMessage { tag, version, text } = message;
-        let Taken { tag: found, version: newest, codec, .. } = meant(process, message, is_cast)?;
+        let Taken { tag: found, version: newest, codec, .. } = meant(taken, label, message, is_cast)?;
         let body = if found == JsonRequest::TAG {
             let request = JsonRequest { tag: tag.to_owned(), version, text: text.to_owned() };
             body::encode_reply(&request).expect("texts always encode")
@@ -272,9 +283,13 @@ pub(crate) struct Taken {
 
 /// Selects the route: the given version, or else the newest of the tag for this kind of request. A server that accepts any JSON
 /// message receives it as JSON.
-fn meant(process: &dyn AnyProcess, message: JsonMessage<'_>, is_cast: bool) -> Result<Taken, JsonError> {
+fn meant(
+    taken: Vec<Taken>,
+    label: &dyn Fn() -> String,
+    message: JsonMessage<'_>,
+    is_cast: bool,
+) -> Result<Taken, JsonError> {
     let JsonMessage { tag, version, .. } = message;
-    let taken = process.taken();
     let goes = |taken: &Taken| if is_cast { taken.cast } else { taken.call };
     let fits = |taken: &Taken| taken.tag == tag && version.is_none_or(|version| taken.version == version);
     let (fitting, others): (Vec<Taken>, Vec<Taken>) = taken.into_iter().partition(fits);
@@ -291,5 +306,5 @@ fn meant(process: &dyn AnyProcess, message: JsonMessage<'_>, is_cast: bool) -> R
     }
     let tag = shortened(tag);
     let message = version.map_or_else(|| tag.clone(), |version| format!("{tag}@{version}"));
-    Err(JsonError::Unsupported { server: process.label(), message, taken: all })
+    Err(JsonError::Unsupported { server: label(), message, taken: all })
 }

@@ -143,8 +143,7 @@ impl<S: GenServer> Process<S> {
     }
 
     fn accept(&self, Encoded { tag, version, body }: Encoded<'_>) -> Result<(), Rejected> {
-        let route = self.routes.cast_route(tag, version).expect("it was found among the routes");
-        route(self, body)
+        self.cast(self.routes.cast_letter(tag, version).expect("it was found among the routes"), body)
     }
 }
 

@@ -147,9 +147,9 @@ impl<S: GenServer> AnyProcess for Process<S> {
 
     fn check_cast(&self, message: &Encoded<'_>) -> Result<(), Refusal> {
         let &Encoded { tag, version, .. } = message;
-        let Some(check) = self.routes.cast_type_check(tag, version) else { return Ok(()) };
+        let Some(cast) = self.routes.messages.cast(tag, version) else { return Ok(()) };
         let signed = message.body.signed();
-        let check = || self.system.scope(|| check(signed.message, signed.signature));
+        let check = || self.system.scope(|| (cast.check_type)(signed.message, signed.signature));
         // A panic happens again in the server, which it belongs to.
         let Ok(Err(unread)) = catch_unwind(AssertUnwindSafe(check)) else { return Ok(()) };
         tracing::warn!(server = self.label(), tag, error = unread.text(), "a cast cannot be decoded");
@@ -157,10 +157,10 @@ impl<S: GenServer> AnyProcess for Process<S> {
     }
 
     fn take_cast(&self, message: Encoded<'_>) -> Result<(), Refusal> {
-        let Some(route) = self.routes.cast_route(message.tag, message.version) else {
+        let Some(letter) = self.routes.cast_letter(message.tag, message.version) else {
             return self.take_unrouted_cast(&message);
         };
-        route(self, message.body).map_err(|rejected| refusal::rejected(&rejected))
+        self.cast(letter, message.body).map_err(|rejected| refusal::rejected(&rejected))
     }
 
     fn take_casts(&self, messages: Together<'_>) -> Result<usize, Refusal> {
@@ -183,7 +183,7 @@ impl<S: GenServer> AnyProcess for Process<S> {
     }
 
     fn taken(&self) -> Vec<Taken> {
-        self.routes.taken().collect()
+        self.routes.messages.taken()
     }
 
     fn wake_with_room(&self, waker: &Waker) {

@@ -37,7 +37,7 @@ impl<S: GenServer> Process<S> {
         body: &[u8],
         is_queued: bool,
     ) -> Timer {
-        match (tag == JsonRequest::TAG).then(|| postcard::from_bytes::<&str>(body).ok()).flatten() {
+        match tag_in_json(tag, body) {
             Some(tag) => self.start_series(self.subject().series_named(tag), is_queued),
             None => self.start_timer(name, is_queued),
         }
@@ -72,6 +72,12 @@ impl<S: GenServer> Process<S> {
             self.pid.name().and_then(|name| statistics.subject_below(NAMES_MAX, PLAIN, name.as_str()));
         named.unwrap_or_else(|| statistics.subject(PLAIN, &short_name(type_name::<S>())))
     }
+}
+
+/// The tag of the message that a [`JsonRequest`] stands for.
+#[inline]
+fn tag_in_json<'a>(tag: &str, body: &'a [u8]) -> Option<&'a str> {
+    if tag == JsonRequest::TAG { postcard::from_bytes(body).ok() } else { None }
 }
 
 /// The layer of servers that belong to no kind.

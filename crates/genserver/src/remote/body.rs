@@ -189,12 +189,14 @@ pub(crate) fn insert(body: &mut Vec<u8>, at: usize, bytes: &[u8]) {
 
 /// Returns the output of `write`, in one exact allocation unless it is large.
 pub(crate) fn written(write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>) -> Result<Bytes, Error> {
-    thread_local! {
-        static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-    }
     // Taken, not borrowed: a user's `Serialize` may come back here.
     let mut scratch = SCRATCH.take();
     let outcome = write(&mut scratch);
+    finish(scratch, outcome)
+}
+
+#[inline]
+fn finish(mut scratch: Vec<u8>, outcome: Result<(), Error>) -> Result<Bytes, Error> {
     if outcome.is_ok() && scratch.len() >= COPY_BELOW {
         return Ok(Bytes::from(scratch));
     }
@@ -281,6 +283,10 @@ pub(crate) fn decode_here<T: Serialize + DeserializeOwned>(body: &[u8]) -> Resul
 
 pub(crate) fn decode_reply<R: DeserializeOwned>(system: &System, body: &[u8]) -> Result<R, DecodeError> {
     system.scope(|| body::decode(body))
+}
+
+thread_local! {
+    static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 const LAYOUT: u8 = 1;

@@ -14,10 +14,11 @@ use values::signature::read::{self, Cause, Role, Unread};
 use values::signature::reply::Framing;
 
 use crate::chain::Chain;
-use crate::envelope::{Content, Core, Handled, Letter, Open, Series, pack, seal};
+use crate::envelope::{Content, Core, Handled, Letter, Series, pack, seal};
 use crate::exit::Exit;
 use crate::mailbox::Rejected;
 use crate::message::{Outcome, Request, Wire};
+use crate::pid::Pid;
 use crate::process::Process;
 use crate::remote::body::{self, Signed};
 use crate::remote::held::{Held, Parcel};
@@ -26,7 +27,7 @@ use crate::server::{HandleCall, HandleCast};
 use crate::trace::{self, SpanKind};
 use crate::{json, scope, signature};
 
-/// How the owner of a [`Stepped`](crate::Stepped) server wants a reply.
+/// How a reply is written.
 #[derive(Clone, Copy)]
 pub(crate) enum ReplyForm {
     Plain,
@@ -34,33 +35,13 @@ pub(crate) enum ReplyForm {
     Json,
 }
 
-/// Puts a call from another node into the mailbox, still encoded. `JSON`: the caller is to read the reply in that.
-pub(super) fn call<const JSON: bool, S, Old, New>(
-    process: &Process<S>,
-    body: Held,
-    chain: Option<Arc<Chain>>,
-    responder: Responder,
-) -> Result<(), (Responder, Rejected)>
-where
-    S: HandleCall<New>,
-    Old: Request + Wire + Into<New>,
-    Old::Reply: From<New::Reply> + Serialize,
-    New: Request,
-{
-    let writer = if JSON { Replies::<Old, New>::JSON_WRITER } else { Replies::<Old, New>::WRITER };
-    let timer = process.start_call::<Old>(&body, true);
-    let remote = Remote { responder, writer, system: process.system.clone(), timer };
-    let held = body.bytes();
-    let content = EncodedCall::<Old, New> {
-        body,
-        reply: ReplyTo::there(remote, chain),
-        is_stepped: false,
-        message: PhantomData,
-    };
-    process.mailbox.push(seal::<S, _>(content), held, false).map_err(|(mut letter, rejected)| {
-        let responder = letter.as_mut().open().reply.into_responder(&rejected);
-        (responder.expect("a call from another node has one"), rejected)
-    })
+/// How a call reaches its handler.
+#[derive(Clone, Copy)]
+pub(crate) enum Delivery {
+    /// It waits in the mailbox.
+    Queued(ReplyForm),
+    /// The owner of a [`Stepped`](crate::Stepped) server stages it.
+    Staged(ReplyForm),
 }
 
 pub(super) fn call_letter<S, Old, New>(
@@ -68,7 +49,7 @@ pub(super) fn call_letter<S, Old, New>(
     body: Held,
     chain: Option<Arc<Chain>>,
     responder: Responder,
-    form: ReplyForm,
+    delivery: Delivery,
 ) -> Letter<S>
 where
     S: HandleCall<New>,
@@ -76,17 +57,19 @@ where
     Old::Reply: From<New::Reply> + Serialize,
     New: Request,
 {
+    let (Delivery::Queued(form) | Delivery::Staged(form)) = delivery;
+    let is_stepped = matches!(delivery, Delivery::Staged(_));
     let writer = match form {
         ReplyForm::Plain => Replies::<Old, New>::WRITER,
         ReplyForm::Signed => Replies::<Old, New>::SIGNED_WRITER,
         ReplyForm::Json => Replies::<Old, New>::JSON_WRITER,
     };
-    let timer = process.start_call::<Old>(&body, false);
+    let timer = process.start_call::<Old>(&body, !is_stepped);
     let remote = Remote { responder, writer, system: process.system.clone(), timer };
     seal::<S, _>(EncodedCall::<Old, New> {
         body,
         reply: ReplyTo::there(remote, chain),
-        is_stepped: true,
+        is_stepped,
         message: PhantomData,
     })
 }
@@ -120,18 +103,6 @@ where
         tag: Old::TAG,
         version: Old::VERSION,
     };
-}
-
-/// Puts a cast from another node into the mailbox, still encoded.
-pub(super) fn cast<S, Old, New>(process: &Process<S>, body: Held) -> Result<(), Rejected>
-where
-    S: HandleCast<New>,
-    Old: Wire + Into<New>,
-    New: Send + 'static,
-{
-    let held = body.bytes();
-    let content = EncodedCast::<Old, New> { body, message: PhantomData };
-    process.mailbox.push(seal::<S, _>(content), held, false).map_err(|(_letter, rejected)| rejected)
 }
 
 pub(super) fn cast_letter<S, Old, New>(body: Held) -> Letter<S>
@@ -233,12 +204,7 @@ where
         let outcome = match decoded {
             Ok(message) => core.server.call(message.into(), self.reply, &mut core.cx).await,
             Err(error) => {
-                tracing::warn!(
-                    server = core.cx.pid().to_string(),
-                    tag = Old::TAG,
-                    error = error.text(),
-                    "a call cannot be decoded"
-                );
+                warn_of_call(core.cx.pid(), Old::TAG, &error);
                 self.reply.refuse_unread(Old::TAG, Old::VERSION, &error);
                 Outcome::Continue
             }
@@ -249,6 +215,10 @@ where
 
     fn refuse(self, exit: &Exit) {
         self.reply.refuse(exit);
+    }
+
+    fn into_responder(self, rejected: &Rejected) -> Option<Responder> {
+        self.reply.into_responder(rejected)
     }
 
     fn label() -> &'static str {
@@ -275,12 +245,7 @@ where
         let outcome = match decoded {
             Ok(message) => core.server.cast(message.into(), &mut core.cx).await,
             Err(error) => {
-                tracing::warn!(
-                    server = core.cx.pid().to_string(),
-                    tag = Old::TAG,
-                    error = error.text(),
-                    "a cast cannot be decoded"
-                );
+                warn_of_cast(core.cx.pid(), Old::TAG, &error);
                 trace::fail_current("decode", "the message cannot be decoded");
                 Outcome::Continue
             }
@@ -310,8 +275,7 @@ where
     fn next(&mut self, core: &Core<S>) -> Option<New> {
         let decoded = read_message::<Old>(self.parcel.next()?);
         if let Err(error) = &decoded {
-            let (server, error) = (core.cx.pid().to_string(), error.text());
-            tracing::warn!(server, tag = Old::TAG, error, "a cast cannot be decoded");
+            warn_of_cast(core.cx.pid(), Old::TAG, error);
         }
         decoded.map(Into::into).ok()
     }
@@ -319,4 +283,14 @@ where
     fn label() -> &'static str {
         type_name::<Old>()
     }
+}
+
+#[cold]
+fn warn_of_call(server: &Pid, tag: &str, unread: &Unread) {
+    tracing::warn!(server = server.to_string(), tag, error = unread.text(), "a call cannot be decoded");
+}
+
+#[cold]
+fn warn_of_cast(server: &Pid, tag: &str, unread: &Unread) {
+    tracing::warn!(server = server.to_string(), tag, error = unread.text(), "a cast cannot be decoded");
 }

@@ -19,13 +19,16 @@ use crate::system::System;
 /// Decides whether a caller that expects this signature can read the replies to an `M`.
 #[inline]
 pub(crate) fn check_type<M: Request>(expected: &[u8]) -> Result<Framing, Box<Mismatch>> {
+    verdict(TypeId::of::<M>(), of_reply::<M>, expected)
+}
+
+#[inline]
+fn verdict(message: TypeId, of_reply: fn() -> OfType, expected: &[u8]) -> Result<Framing, Box<Mismatch>> {
     thread_local!(static VERDICTS: Memo<Result<Framing, Box<Mismatch>>> = const { Memo::new() });
     if expected.is_empty() {
         return Ok(Framing::Plain);
     }
-    memo::get_or_insert(&VERDICTS, (TypeId::of::<M>(), hash(expected)), || {
-        reply::check_type(&of_reply::<M>()(), expected)
-    })
+    memo::get_or_insert(&VERDICTS, (message, hash(expected)), || reply::check_type(&of_reply()(), expected))
 }
 
 pub(crate) fn of_reply<M: Request>() -> OfType {

@@ -13,7 +13,7 @@ use crate::hash::{hash, mix};
 
 /// What writing a value has found.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Written {
+pub(crate) struct Written {
     /// A hash of its names, variants, options and kinds of element, without its data. It is never stored or sent.
     pub(super) shape: u64,
     /// A field was skipped, or a length was unknown. So the bytes are of no use.
@@ -28,7 +28,7 @@ pub(super) struct Written {
 }
 
 /// Appends a value. With `sorts`, equal hash maps and hash sets have equal bytes.
-pub(super) fn append<T: Serialize + ?Sized>(
+pub(crate) fn append<T: Serialize + ?Sized>(
     bytes: &mut Vec<u8>,
     value: &T,
     sorts: bool,

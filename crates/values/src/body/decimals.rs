@@ -1,20 +1,20 @@
 //! Notices when a `Decimal` rounds a text in postcard. With `serde-str` it has the signature of a `String`, so no type differs.
 
 use postcard::de_flavors::{Flavor, Slice};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cbor::{self, Error};
+use crate::erased::BodySlot;
 
 /// What is known after a value was read.
-pub(super) struct Remainder {
+pub(crate) struct Remainder {
     pub(super) bytes: usize,
     /// How many of its texts a `Decimal` would round.
     pub(super) long_decimals: usize,
 }
 
 #[inline]
-pub(super) fn take<T: DeserializeOwned>(bytes: &[u8]) -> postcard::Result<(T, Remainder)> {
+pub(crate) fn take<T: DeserializeOwned>(bytes: &[u8]) -> postcard::Result<(T, Remainder)> {
     let mut deserializer =
         postcard::Deserializer::from_flavor(Counting { slice: Slice::new(bytes), long_decimals: 0 });
     let value = T::deserialize(&mut deserializer)?;
@@ -23,16 +23,14 @@ pub(super) fn take<T: DeserializeOwned>(bytes: &[u8]) -> postcard::Result<(T, Re
 
 /// Fails if a value has a `Decimal`, and has lost one of the long texts that it was read from.
 #[cold]
-pub(crate) fn check<T: Serialize + DeserializeOwned>(value: &T, long_decimals: usize) -> Result<(), Error> {
-    if long_decimals == 0 || !cbor::has_decimal(value) {
+pub(crate) fn check(slot: &dyn BodySlot, long_decimals: usize) -> Result<(), Error> {
+    if long_decimals == 0 || !cbor::has_decimal(slot.sendable()) {
         return Ok(());
     }
-    let mut written = Vec::new();
-    super::compact::append(&mut written, value, false)?;
-    match take::<T>(&written) {
-        Ok((_, kept)) if kept.long_decimals >= long_decimals => Ok(()),
-        _ => Err(Error::rounded(std::any::type_name::<T>())),
-    }
+    let (mut written, mut kept) = (Vec::new(), 0);
+    slot.sendable().append_compact(&mut written, false)?;
+    slot.with_another(&mut |copy| kept = copy.read_postcard(&written).map_or(0, |rest| rest.long_decimals));
+    if kept >= long_decimals { Ok(()) } else { Err(Error::rounded(slot.target_type())) }
 }
 
 struct Counting<'de> {

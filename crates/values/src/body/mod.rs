@@ -4,7 +4,7 @@
 //! fields and variants. No trait says which types those are, so the sender reads its own bytes back. A value that an earlier release
 //! could send keeps its bytes, and an earlier release rejects the others.
 
-mod compact;
+pub(crate) mod compact;
 pub(crate) mod decimals;
 
 use std::any::TypeId;
@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 
 use self::compact::Written;
 use crate::cbor::{self, Differ, Error, Form, Ignored, Symmetry};
+use crate::erased::{BodyPair, BodySlot, Encodable, Pair, Sendable, filled};
 use crate::hash::mix;
 
 /// Why a message or a reply cannot be read.
@@ -77,13 +78,12 @@ pub fn append<T: Serialize + DeserializeOwned + 'static>(
     let start = bytes.len();
     let mut written = compact::append(bytes, value, purpose != Purpose::Send)?;
     written.needs_names |= bytes[start..].starts_with(MARK);
-    // The `Deserialize` of a type may draw random numbers, and a simulation must not depend on earlier ones.
-    let is_cached = purpose == Purpose::Send && !written.may_lose_data && !host::has_simulated_clock();
-    let proof = is_cached.then(|| Proof::of(TypeId::of::<T>(), written.shape));
+    let proof = Proof::to_cache(TypeId::of::<T>(), written, purpose);
     if !written.needs_names && proof.is_some_and(Proof::is_known) {
         return Ok(written.shape);
     }
-    settle(bytes, start, &Typed(value, differ), written, (purpose, proof), scope)?;
+    let mut value = Outgoing { value, pair: &mut Pair::new(value, differ) };
+    settle(bytes, start, &mut value, written, (purpose, proof), scope)?;
     Ok(written.shape)
 }
 
@@ -109,8 +109,12 @@ pub fn append_unread<T: Serialize>(bytes: &mut Vec<u8>, value: &T) -> Result<u64
 /// The bytes are no `T`.
 #[inline]
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    if bytes.starts_with(MARK) { from_named(bytes).map(|(value, _)| value) } else { from_compact(bytes) }
-        .map_err(DecodeError)
+    let Some(named) = in_body(bytes) else { return from_compact(bytes).map_err(DecodeError) };
+    match cbor::decode(named) {
+        Ok((value, _)) => Ok(value),
+        // As in `read_named`.
+        Err(error) => from_compact(bytes).or(Err(DecodeError(error.into()))),
+    }
 }
 
 /// Reads a whole message, without a signature.
@@ -123,37 +127,50 @@ pub fn decode_message<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T
     decode_whole(bytes).map_err(DecodeError)
 }
 
-/// Like [`decode`], and fails if the type would round a number.
+/// Reads postcard, and fails if the type would round a number.
 #[inline]
-pub(crate) fn decode_exact<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Undecoded> {
-    if bytes.starts_with(MARK) {
-        let (value, ignored) = from_named(bytes)?;
-        ignored.check_numbers(&value)?;
+pub(crate) fn decode_compact<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Undecoded> {
+    let (value, rest) = decimals::take(bytes)?;
+    let long_decimals = long_decimals_of_whole(&rest)?;
+    if long_decimals == 0 {
         return Ok(value);
     }
-    let (value, long_decimals) = counting_long_decimals(bytes)?;
-    if long_decimals > 0 {
-        decimals::check(&value, long_decimals)?;
-    }
-    Ok(value)
+    let slot = Some(value);
+    decimals::check(&slot, long_decimals)?;
+    Ok(filled(slot))
 }
 
 /// An unknown field is an error, as it is in postcard, because its handler would ignore it.
 #[inline]
-pub(crate) fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Undecoded> {
+fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Undecoded> {
     if !bytes.starts_with(MARK) {
-        return decode_exact(bytes);
+        return decode_compact(bytes);
     }
-    let (value, ignored) = from_named::<T>(bytes)?;
-    ignored.check_numbers(&value)?;
-    if ignored.with_value.is_some() {
-        // The tag of a struct is written, and not read.
-        let (_, own) = from_named::<T>(&named(&value)?)?;
-        if let Some(field) = ignored.fields.difference(&own.fields).next() {
-            return Err(Undecoded::Unknown(shortened(field)));
-        }
+    let mut value = None;
+    read_whole(bytes, &mut value)?;
+    Ok(filled(value))
+}
+
+/// Reads a body with names, and fails if the type would round a number.
+pub(crate) fn read_exact(bytes: &[u8], slot: &mut dyn BodySlot) -> Result<Ignored, Undecoded> {
+    let ignored = read_named(bytes, slot)?;
+    ignored.check_numbers_of(slot.sendable())?;
+    Ok(ignored)
+}
+
+/// Like [`read_exact`], and fails if the type would ignore a field.
+pub(crate) fn read_whole(bytes: &[u8], slot: &mut dyn BodySlot) -> Result<(), Undecoded> {
+    let ignored = read_exact(bytes, slot)?;
+    if ignored.with_value.is_none() {
+        return Ok(());
     }
-    Ok(value)
+    // The tag of a struct is written, and not read.
+    let (again, mut own) = (named(slot.sendable())?, None);
+    slot.with_another(&mut |copy| own = Some(read_named(&again, copy)));
+    match ignored.fields.difference(&own.expect("it was called")?.fields).next() {
+        Some(field) => Err(Undecoded::Unknown(shortened(field))),
+        None => Ok(()),
+    }
 }
 
 /// The CBOR of an encoded message or reply, unless it is in postcard.
@@ -169,44 +186,29 @@ pub fn as_body(cbor: &[u8]) -> Vec<u8> {
 }
 
 fn from_compact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Undecoded> {
-    counting_long_decimals(bytes).map(|(value, _)| value)
+    let (value, rest) = decimals::take(bytes)?;
+    long_decimals_of_whole(&rest)?;
+    Ok(value)
+}
+
+/// Reads postcard. Returns how many of its texts a `Decimal` would round.
+pub(crate) fn read_compact(bytes: &[u8], slot: &mut dyn BodySlot) -> Result<usize, Undecoded> {
+    long_decimals_of_whole(&slot.read_postcard(bytes)?)
 }
 
 #[inline]
-pub(crate) fn counting_long_decimals<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), Undecoded> {
-    let (value, rest) = decimals::take(bytes)?;
-    if rest.bytes == 0 { Ok((value, rest.long_decimals)) } else { Err(Undecoded::Surplus(rest.bytes)) }
+fn long_decimals_of_whole(rest: &decimals::Remainder) -> Result<usize, Undecoded> {
+    if rest.bytes == 0 { Ok(rest.long_decimals) } else { Err(Undecoded::Surplus(rest.bytes)) }
 }
 
 /// An earlier release may have sent an array of bytes that begins as the mark does.
-#[inline(never)]
-fn from_named<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Ignored), Undecoded> {
-    cbor::decode(&bytes[CBOR_START..]).or_else(|error| {
-        from_compact(bytes).map(|value| (value, Ignored::default())).map_err(|_| error.into())
-    })
+fn read_named(bytes: &[u8], slot: &mut dyn BodySlot) -> Result<Ignored, Undecoded> {
+    cbor::decode_into(&bytes[CBOR_START..], slot)
+        .or_else(|error| read_compact(bytes, slot).map(|_| Ignored::default()).map_err(|_| error.into()))
 }
 
-fn named<T: Serialize>(value: &T) -> Result<Vec<u8>, Error> {
-    Ok(as_body(&cbor::encode_sorted(value, Form::Readable)?))
-}
-
-/// Keeps the choice between the forms from being compiled for each type.
-trait Value {
-    fn named(&self) -> Result<Vec<u8>, Error>;
-
-    /// What a receiver would get from `bytes`, to be compared with the value that was `sent`.
-    fn read_back(&self, bytes: &[u8], sent: &Likeness<'_>) -> Result<Likeness<'static>, Undecoded>;
-
-    /// Like `read_back`, where nothing is compared with the result.
-    fn check_names(&self, bytes: &[u8]) -> Result<Ignored, Undecoded>;
-
-    /// A hash of the types of its parts.
-    fn digest(&self) -> Option<u64>;
-
-    /// Otherwise postcard may read the next field in place of one, which does not show while their values are equal.
-    fn reads_all_fields(&self) -> bool;
-
-    fn symmetry(&self) -> Symmetry;
+fn named(value: &dyn Encodable) -> Result<Vec<u8>, Error> {
+    Ok(as_body(&cbor::sorted(value, Form::Readable)?))
 }
 
 /// Equal for equal values, in whichever order their maps and sets are.
@@ -227,51 +229,53 @@ impl PartialEq for Likeness<'_> {
     }
 }
 
-struct Typed<'a, T>(&'a T, Differ<T>);
-
-impl<T: Serialize + DeserializeOwned> Typed<'_, T> {
-    fn read_names(&self, bytes: &[u8]) -> Result<(T, Ignored), Undecoded> {
-        let (value, ignored) = from_named(bytes).map_err(|error| match error {
-            Undecoded::Named(error) if error.is_other_variant() => Undecoded::Changed(error),
-            error => error,
-        })?;
-        cbor::check_read_back(self.0, &value, &ignored, self.1).map_err(Undecoded::Changed)?;
-        Ok((value, ignored))
-    }
+/// A value whose encoding is being chosen.
+struct Outgoing<'a> {
+    value: &'a dyn Sendable,
+    pair: &'a mut dyn BodyPair,
 }
 
-impl<T: Serialize + DeserializeOwned> Value for Typed<'_, T> {
-    fn symmetry(&self) -> Symmetry {
-        Symmetry::of(self.0)
-    }
-
+impl Outgoing<'_> {
     fn named(&self) -> Result<Vec<u8>, Error> {
-        named(self.0)
+        named(self.value)
     }
 
-    fn read_back(&self, bytes: &[u8], sent: &Likeness<'_>) -> Result<Likeness<'static>, Undecoded> {
-        let value = if bytes.starts_with(MARK) { self.read_names(bytes)?.0 } else { from_compact(bytes)? };
+    fn symmetry(&mut self) -> Symmetry {
+        Symmetry::of(self.value, self.pair.copy())
+    }
+
+    /// What a receiver would get from `bytes`, to be compared with the value that was `sent`.
+    fn read_back(&mut self, bytes: &[u8], sent: &Likeness<'_>) -> Result<Likeness<'static>, Undecoded> {
+        if bytes.starts_with(MARK) {
+            self.check_names(bytes)?;
+        } else {
+            read_compact(bytes, self.pair.body_copy())?;
+        }
+        let value = self.pair.body_copy().sendable();
         let mut compact = Vec::with_capacity(bytes.len());
-        let written = compact::append(&mut compact, &value, sent.written.is_sorted)?;
+        let written = value.append_compact(&mut compact, sent.written.is_sorted)?;
         let needs_names = sent.named.is_some() || compact != *sent.compact;
         Ok(Likeness {
             written,
             compact: compact.into(),
-            named: needs_names.then(|| named(&value)).transpose()?,
+            named: needs_names.then(|| named(value)).transpose()?,
         })
     }
 
-    fn check_names(&self, bytes: &[u8]) -> Result<Ignored, Undecoded> {
-        self.read_names(bytes).map(|(_, ignored)| ignored)
+    /// Like `read_back`, where nothing is compared with the result.
+    fn check_names(&mut self, bytes: &[u8]) -> Result<Ignored, Undecoded> {
+        let ignored = read_named(bytes, self.pair.body_copy()).map_err(|error| match error {
+            Undecoded::Named(error) if error.is_other_variant() => Undecoded::Changed(error),
+            error => error,
+        })?;
+        cbor::check_read_back(self.pair, &ignored).map_err(Undecoded::Changed)?;
+        Ok(ignored)
     }
 
-    fn digest(&self) -> Option<u64> {
-        cbor::digest(self.0)
-    }
-
-    fn reads_all_fields(&self) -> bool {
-        self.named()
-            .is_ok_and(|named| from_named::<T>(&named).is_ok_and(|(_, ignored)| ignored.fields.is_empty()))
+    /// Otherwise postcard may read the next field in place of one, which does not show while their values are equal.
+    fn reads_all_fields(&mut self) -> bool {
+        let Ok(named) = self.named() else { return false };
+        read_named(&named, self.pair.body_copy()).is_ok_and(|ignored| ignored.fields.is_empty())
     }
 }
 
@@ -280,30 +284,33 @@ impl<T: Serialize + DeserializeOwned> Value for Typed<'_, T> {
 fn settle(
     bytes: &mut Vec<u8>,
     start: usize,
-    value: &dyn Value,
+    value: &mut Outgoing<'_>,
     written: Written,
     (purpose, proof): (Purpose, Option<Proof>),
     scope: Option<&dyn Scope>,
 ) -> Result<(), Error> {
     // Only a shape that occurs again is worth a digest.
-    let of_parts = proof.filter(|proof| proof.of_names().is_known()).and_then(|proof| proof.of_parts(value));
+    let of_parts =
+        proof.filter(|proof| proof.of_names().is_known()).and_then(|proof| proof.of_parts(value.value));
     if of_parts.is_some_and(Proof::is_known) {
         bytes.truncate(start);
         bytes.extend(value.named()?);
         return Ok(());
     }
-    let choose = || {
+    let mut choose = || {
         let choice = choose(&bytes[start..], value, written);
-        let holds_for_any_data = || value.reads_all_fields() && value.symmetry().is_complete();
+        let mut holds_for_any_data = || value.reads_all_fields() && value.symmetry().is_complete();
         match (proof, &choice) {
             (Some(proof), Choice::Compact) if holds_for_any_data() => proof.remember(),
             (Some(proof), Choice::AlwaysNamed(_)) => of_parts.unwrap_or(proof.of_names()).remember(),
             _ => {}
         }
+        // Its `Drop` may panic too.
+        value.pair.drop_copy();
         choice
     };
     let mut chosen = None;
-    let mut choose = || chosen = catch_unwind(AssertUnwindSafe(choose)).ok();
+    let mut choose = || chosen = catch_unwind(AssertUnwindSafe(&mut choose)).ok();
     match scope {
         Some(scope) => scope.enter(&mut choose),
         None => choose(),
@@ -336,7 +343,7 @@ enum Choice {
     Unreadable(String, Option<Vec<u8>>),
 }
 
-fn choose(compact: &[u8], value: &dyn Value, written: Written) -> Choice {
+fn choose(compact: &[u8], value: &mut Outgoing<'_>, written: Written) -> Choice {
     let needs_guard = written.depth > UNGUARDED_DEPTH_MAX;
     let named = (written.has_readable_form || needs_guard).then(|| value.named());
     // postcard's decoder has no limit on depth, and that of CBOR has.
@@ -394,11 +401,16 @@ fn choose(compact: &[u8], value: &dyn Value, written: Written) -> Choice {
 struct Proof(u64);
 
 impl Proof {
+    /// `None` if each such value must be read back.
     #[inline]
-    fn of(type_id: TypeId, shape: u64) -> Self {
-        let mut proof = Self(shape);
+    fn to_cache(type_id: TypeId, written: Written, purpose: Purpose) -> Option<Self> {
+        // The `Deserialize` of a type may draw random numbers, and a simulation must not depend on earlier ones.
+        if purpose != Purpose::Send || written.may_lose_data || host::has_simulated_clock() {
+            return None;
+        }
+        let mut proof = Self(written.shape);
         type_id.hash(&mut proof);
-        proof
+        Some(proof)
     }
 
     /// That some values of the shape read back from their names.
@@ -407,8 +419,8 @@ impl Proof {
     }
 
     /// That those do whose parts have the types of this one's.
-    fn of_parts(self, value: &dyn Value) -> Option<Self> {
-        Some(Self(mix(self.of_names().0, value.digest()?)))
+    fn of_parts(self, value: &dyn Sendable) -> Option<Self> {
+        Some(Self(mix(self.of_names().0, cbor::digest(value)?)))
     }
 
     #[inline]

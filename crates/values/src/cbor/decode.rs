@@ -8,16 +8,19 @@ mod rounding;
 mod untagged;
 
 use std::any::type_name;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cbor4ii::core::types::{Array, Map};
 use serde::de::{Deserialize, DeserializeOwned, IgnoredAny};
 
 use self::buffered::StandIns;
-use self::decoder::{Decoder, LIST, MAP, ReadValue, TEXT};
+pub(crate) use self::decoder::Decoder;
+use self::decoder::{LIST, MAP, TEXT};
 use super::grown::FirstField;
 use super::outline::{Outline, Part, Reading};
 use super::{BREAK, Error, Form, Ignored, NULL, SOME, unmarked};
+use crate::erased::{Attempt, Target, filled};
 use crate::hash::{hash, mix};
 
 /// Decodes a whole value, and reports what its type has ignored.
@@ -26,9 +29,15 @@ use crate::hash::{hash, mix};
 ///
 /// The bytes are no `T`, or are nested too deeply.
 pub fn decode<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, Ignored), Error> {
+    let mut value = None;
+    let ignored = decode_into(cbor, &mut value)?;
+    Ok((filled(value), ignored))
+}
+
+pub(crate) fn decode_into(cbor: &[u8], target: &mut dyn Target) -> Result<Ignored, Error> {
     let mut decoder = Decoder::new(cbor);
-    let value = read(&mut decoder, |decoder| T::deserialize(decoder))?;
-    Ok((value, decoder.ignored))
+    read(&mut decoder, target)?;
+    Ok(decoder.ignored)
 }
 
 /// Decodes a whole value. Unlike [`Ignored::check_numbers`], it finds a rounded number without `Serialize`.
@@ -37,7 +46,9 @@ pub fn decode<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, Ignored), Error> {
 ///
 /// As for [`decode`], and if a flattened, tagged or untagged part would round a number.
 pub fn decode_exact<T: DeserializeOwned>(cbor: &[u8]) -> Result<T, Error> {
-    read_exact(&mut Decoder::new(cbor))
+    let mut value = None;
+    read_exact(cbor, None, &mut value)?;
+    Ok(filled(value))
 }
 
 /// Like [`decode`], and also reads the value of a newtype as the first field of a struct whose other fields have defaults.
@@ -46,24 +57,45 @@ pub fn decode_exact<T: DeserializeOwned>(cbor: &[u8]) -> Result<T, Error> {
 ///
 /// As for [`decode`].
 pub fn decode_grown<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, Ignored), Error> {
-    let plain = decode(cbor);
+    let (mut plain, mut grown) = (None, Grown(None));
+    let (ignored, is_grown) = read_grown(cbor, &mut plain, &mut grown)?;
+    Ok((filled(if is_grown { grown.0 } else { plain }), ignored))
+}
+
+/// Also returns whether the value is in `grown`.
+fn read_grown(cbor: &[u8], plain: &mut dyn Target, grown: &mut dyn Target) -> Result<(Ignored, bool), Error> {
+    let plain = decode_into(cbor, plain).map(|ignored| (ignored, false));
     // A struct whose fields all have defaults ignores the entries of a map.
     let is_map = Decoder::new(unmarked(cbor)).major() == Some(MAP);
-    if plain.as_ref().is_ok_and(|(_, ignored)| ignored.fields.is_empty() || !is_map) {
+    if plain.as_ref().is_ok_and(|(ignored, _)| ignored.fields.is_empty() || !is_map) {
         return plain;
     }
-    let mut decoder = Decoder::new(cbor);
-    let grown = read(&mut decoder, |decoder| {
-        let keys = BTreeMap::<String, IgnoredAny>::deserialize(&mut Decoder::new(decoder.rest));
-        T::deserialize(FirstField {
-            keys: keys.unwrap_or_default().into_keys().collect(),
-            value: Some(decoder),
-        })
-    });
-    match grown.ok().filter(|_| decoder.ignored.fields.is_empty()) {
-        Some(value) => Ok((value, Ignored { lacks_fields: true, ..decoder.ignored })),
-        None => plain,
+    match decode_into(cbor, grown) {
+        Ok(ignored) if ignored.fields.is_empty() => Ok((Ignored { lacks_fields: true, ..ignored }, true)),
+        _ => plain,
     }
+}
+
+/// Receives a struct whose first field is the whole value.
+struct Grown<T>(Option<T>);
+
+impl<T: DeserializeOwned> Target for Grown<T> {
+    fn target_type(&self) -> &'static str {
+        type_name::<T>()
+    }
+
+    fn read_cbor(&mut self, decoder: &mut Decoder<'_>, attempt: Attempt) -> Result<(), Error> {
+        let value = T::deserialize(FirstField { keys: text_keys(decoder.rest), value: Some(decoder) })?;
+        if let Attempt::Kept = attempt {
+            self.0 = Some(value);
+        }
+        Ok(())
+    }
+}
+
+fn text_keys(cbor: &[u8]) -> Vec<String> {
+    let keys = BTreeMap::<String, IgnoredAny>::deserialize(&mut Decoder::new(cbor));
+    keys.unwrap_or_default().into_keys().collect()
 }
 
 /// Decodes a whole value, and reports whether it has a `HashMap` or `HashSet` of several elements. Those have another order each time
@@ -73,20 +105,20 @@ pub fn decode_grown<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, Ignored), Er
 ///
 /// As for [`decode`], and if such a part would round a number.
 pub fn decode_noting_hash_order<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, bool), Error> {
-    let mut decoder = Decoder { has_hash_order: Some(false), ..Decoder::new(cbor) };
-    let value = read_exact(&mut decoder)?;
-    Ok((value, decoder.has_hash_order == Some(true)))
+    let mut value = None;
+    let has_hash_order = read_exact(cbor, Some(false), &mut value)?;
+    Ok((filled(value), has_hash_order))
 }
 
 /// How a `T` reads a value. `None` if it cannot.
 #[must_use]
 pub fn outline_of<T: DeserializeOwned>(cbor: &[u8]) -> Option<Outline> {
-    let mut decoder = Decoder::new(cbor);
-    let outlined = read(&mut decoder, |decoder| {
-        decoder.outline = Some(Box::new(Outline::new()));
-        T::deserialize(decoder)
-    });
-    outlined.ok()?;
+    read_outline(cbor, &mut None::<T>)
+}
+
+fn read_outline(cbor: &[u8], target: &mut dyn Target) -> Option<Outline> {
+    let mut decoder = Decoder { outline: Some(Box::new(Outline::new())), ..Decoder::new(cbor) };
+    read(&mut decoder, target).ok()?;
     let mut outline = *decoder.outline?;
     outline.depends_on_form = decoder.was_asked.get();
     Some(outline)
@@ -127,26 +159,27 @@ fn field_beyond_part<'a>(
             }
             inner
         };
-        if let Some(name) = decoder.inner(|decoder| field_beyond_part(inner, decoder))? {
+        decoder.depth.enter()?;
+        if let Some(name) = field_beyond_part(inner, decoder)? {
             return Ok(Some(name));
         }
+        decoder.depth.leave();
     }
     Ok(None)
 }
 
-fn read_exact<T: DeserializeOwned>(decoder: &mut Decoder<'_>) -> Result<T, Error> {
-    let cbor = unmarked(decoder.rest);
-    let deserialize: ReadValue<T> = |decoder| {
-        decoder.suspects = Some(Vec::new());
-        T::deserialize(decoder)
-    };
-    let value = read(decoder, deserialize)?;
+/// Returns whether the value has the order of a hash. `has_hash_order` is `None` if nobody asks.
+fn read_exact(cbor: &[u8], has_hash_order: Option<bool>, target: &mut dyn Target) -> Result<bool, Error> {
+    let mut decoder = Decoder { has_hash_order, suspects: Some(Vec::new()), ..Decoder::new(cbor) };
+    read(&mut decoder, target)?;
+    let has_hash_order = decoder.has_hash_order == Some(true);
     let Some(suspects) = decoder.suspects.take().filter(|suspects| !suspects.is_empty()) else {
-        return Ok(value);
+        return Ok(has_hash_order);
     };
+    let (cbor, type_name, target) = (unmarked(cbor), target.target_type(), RefCell::new(target));
     let trial = |bytes: &[u8]| {
         let mut again = Decoder { stand_ins: decoder.stand_ins.clone(), ..Decoder::new(bytes) };
-        let fits = again.whole(decoder.ignored.form, deserialize).is_ok();
+        let fits = again.whole(decoder.ignored.form, *target.borrow_mut(), Attempt::Trial).is_ok();
         (fits, bytes.len() - again.rest.len())
     };
     let mut search = rounding::Search {
@@ -156,49 +189,34 @@ fn read_exact<T: DeserializeOwned>(decoder: &mut Decoder<'_>) -> Result<T, Error
         read: &trial,
         spent_bytes: 0,
     };
-    let of_type = mix(hash(type_name::<T>().as_bytes()), decoder.ignored.form as u64);
-    if search.finds_rounded(of_type) { Err(Error::rounded(type_name::<T>())) } else { Ok(value) }
+    let of_type = mix(hash(type_name.as_bytes()), decoder.ignored.form as u64);
+    if search.finds_rounded(of_type) { Err(Error::rounded(type_name)) } else { Ok(has_hash_order) }
 }
 
 /// Leaves `decoder` with what the last attempt has noticed.
-#[inline]
-fn read<T>(decoder: &mut Decoder<'_>, deserialize: ReadValue<T>) -> Result<T, Error> {
-    let form = Form::of(decoder.rest);
-    let cbor = unmarked(decoder.rest);
+fn read(decoder: &mut Decoder<'_>, target: &mut dyn Target) -> Result<(), Error> {
+    let (form, cbor) = (Form::of(decoder.rest), unmarked(decoder.rest));
     decoder.rest = cbor;
-    match decoder.whole(form, deserialize) {
-        Ok(value) if !decoder.may_have_misread_text() && decoder.untagged.is_empty() => Ok(value),
-        first => reconsider(first, decoder, cbor, deserialize),
-    }
-}
-
-#[inline(never)]
-fn reconsider<'de, T>(
-    mut result: Result<T, Error>,
-    decoder: &mut Decoder<'de>,
-    cbor: &'de [u8],
-    deserialize: ReadValue<T>,
-) -> Result<T, Error> {
-    let has_hash_order = decoder.has_hash_order.map(|_| false);
-    let attempt = |form, stand_ins| {
-        let mut decoder = Decoder { has_hash_order, stand_ins, ..Decoder::new(cbor) };
-        (decoder.whole(form, deserialize), decoder)
-    };
+    let mut result = decoder.whole(form, target, Attempt::Kept);
     // A value from JSON has no mark. So one that does not fit the compact form is also tried in the readable one.
-    if result.is_err() && decoder.ignored.form == Form::Compact && decoder.was_asked.get() {
-        let (again, further) = attempt(Form::Readable, StandIns::default());
+    if result.is_err() && form == Form::Compact && decoder.was_asked.get() {
+        let mut further = decoder.again(cbor, StandIns::default());
+        let again = further.whole(Form::Readable, target, Attempt::Kept);
         if again.is_ok() || further.rest.len() < decoder.rest.len() {
             (result, *decoder) = (again, further);
         }
     }
-    let form = decoder.ignored.form;
-    let mut value = result?;
+    result?;
     if decoder.may_have_misread_text() {
-        value = buffered::settle(value, decoder, &|stand_ins| attempt(form, stand_ins))?;
+        buffered::settle(decoder, cbor, target)?;
     }
-    let trial = |bytes: &[u8]| drop(Decoder::new(bytes).whole(form, deserialize));
-    decoder.ignored.twins = untagged::check(type_name::<T>(), cbor, &decoder.untagged, &trial)?;
-    Ok(value)
+    if !decoder.untagged.is_empty() {
+        let (form, type_name, target) = (decoder.ignored.form, target.target_type(), RefCell::new(target));
+        let trial =
+            |bytes: &[u8]| drop(Decoder::new(bytes).whole(form, *target.borrow_mut(), Attempt::Trial));
+        decoder.ignored.twins = untagged::check(type_name, cbor, &decoder.untagged, &trial)?;
+    }
+    Ok(())
 }
 
 /// What a type asks for when it reads a value in the compact form, until its first error.
@@ -210,9 +228,9 @@ pub(super) struct Expected {
     pub(super) has_other_order: bool,
 }
 
-pub(super) fn expected<T: DeserializeOwned>(cbor: &[u8]) -> Expected {
+pub(super) fn expected(cbor: &[u8], target: &mut dyn Target) -> Expected {
     let mut decoder = Decoder { expected: Some(Expected::default()), ..Decoder::new(cbor) };
-    drop(T::deserialize(&mut decoder));
+    drop(target.read_cbor(&mut decoder, Attempt::Trial));
     decoder.expected.unwrap_or_default()
 }
 

@@ -13,6 +13,7 @@ use serde::ser::{self, Serialize, Serializer};
 use super::marks::{self, Marks, Source};
 use super::{BREAK, Depth, Error, Form, NULL, SOME, exact_length, sort_items};
 use crate::assumptions::needs_sorting;
+use crate::erased::{Encodable, Unsized};
 
 /// Encodes a value in the compact form.
 ///
@@ -29,6 +30,10 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
 ///
 /// As for [`encode`].
 pub fn encode_as<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Vec<u8>, Error> {
+    unsorted(&Unsized(value), form)
+}
+
+pub(crate) fn unsorted(value: &dyn Encodable, form: Form) -> Result<Vec<u8>, Error> {
     Encoder::new(form, false).whole(value)
 }
 
@@ -38,6 +43,10 @@ pub fn encode_as<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Vec<u8>
 ///
 /// As for [`encode`].
 pub fn encode_sorted<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Vec<u8>, Error> {
+    sorted(&Unsized(value), form)
+}
+
+pub(crate) fn sorted(value: &dyn Encodable, form: Form) -> Result<Vec<u8>, Error> {
     Encoder::new(form, true).whole(value)
 }
 
@@ -47,6 +56,10 @@ pub fn encode_sorted<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Vec
 ///
 /// As for [`encode`].
 pub fn encode_unread<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Vec<u8>, Error> {
+    marked(&Unsized(value), form)
+}
+
+pub(super) fn marked(value: &dyn Encodable, form: Form) -> Result<Vec<u8>, Error> {
     let mut first = Encoder { marks: Some(Marks::default()), ..Encoder::new(form, true) };
     let bytes = first.whole(value)?;
     match first.marks.filter(|marks| !marks.is_empty()) {
@@ -55,7 +68,7 @@ pub fn encode_unread<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Vec
     }
 }
 
-struct Encoder {
+pub(crate) struct Encoder {
     bytes: Vec<u8>,
     depth: Depth,
     form: Form,
@@ -68,7 +81,7 @@ struct Encoder {
 }
 
 /// A list or a map that is being written.
-struct Compound<'a> {
+pub(crate) struct Compound<'a> {
     encoder: &'a mut Encoder,
     has_length: bool,
 }
@@ -96,8 +109,8 @@ impl Encoder {
         }
     }
 
-    fn whole<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<Vec<u8>, Error> {
-        self.value(value)?;
+    fn whole(&mut self, value: &dyn Encodable) -> Result<Vec<u8>, Error> {
+        value.write_cbor(self)?;
         if self.asked_at.get().is_some() {
             self.bytes.splice(..0, self.form.mark().iter().copied());
         }
@@ -105,9 +118,9 @@ impl Encoder {
     }
 
     #[inline]
-    fn value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+    pub(crate) fn value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         if let Some(marks) = &mut self.marks {
-            marks.enter(value);
+            marks.enter(type_name::<T>(), size_of_val(value));
         }
         value.serialize(self)
     }

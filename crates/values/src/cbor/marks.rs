@@ -10,13 +10,18 @@ use std::panic::Location;
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 
-use super::{Form, decode, encode_unread};
+use super::{Form, decode_into, encode};
+use crate::erased::{AnyPair, Pair, never_differs};
 use crate::{assumptions, learned};
 
 /// The encoding `plain` of a value with marks, for a later build that has reordered its variants. `None` if it needs none.
 pub fn with_marks<T: Serialize + DeserializeOwned>(value: &T, plain: &[u8]) -> Option<Vec<u8>> {
-    let marked = encode_unread(value, Form::of(plain)).ok()?;
-    (marked.len() != plain.len() && decode::<T>(&marked).is_ok()).then_some(marked)
+    marked_copy(&mut Pair::new(value, never_differs), plain)
+}
+
+pub(crate) fn marked_copy(pair: &mut dyn AnyPair, plain: &[u8]) -> Option<Vec<u8>> {
+    let marked = encode::marked(pair.written(), Form::of(plain)).ok()?;
+    (marked.len() != plain.len() && decode_into(&marked, pair.copy()).is_ok()).then_some(marked)
 }
 
 /// Writes one of the [marked texts](super::Ignored::marked) with its mark, for a copy that lacks the type.
@@ -48,9 +53,9 @@ pub(super) struct Marks {
 }
 
 impl Marks {
-    pub(super) fn enter<T: ?Sized>(&mut self, value: &T) {
-        let name = std::any::type_name::<T>();
-        let has_room = size_of_val(value) >= size_of::<String>() || assumptions::may_be_pointer(name);
+    /// A value begins, whose type has this name and size.
+    pub(super) fn enter(&mut self, name: &'static str, bytes: usize) {
+        let has_room = bytes >= size_of::<String>() || assumptions::may_be_pointer(name);
         self.holder = has_room.then_some(name);
     }
 

@@ -23,17 +23,23 @@ use std::fmt;
 
 use netcore::input::quote::shortened;
 
+pub(crate) use self::decode::{Decoder, decode_into};
 pub use self::decode::{
     decode, decode_exact, decode_grown, decode_noting_hash_order, field_beyond, outline_of,
 };
+pub(crate) use self::encode::{Encoder, sorted, unsorted};
 pub use self::encode::{encode, encode_as, encode_sorted, encode_unread};
 pub(crate) use self::equality::take_head;
 pub use self::equality::{same_items, same_value};
+#[cfg(feature = "stored")]
+pub(crate) use self::marks::marked_copy;
 pub use self::marks::{Marked, with_marks};
 pub(crate) use self::numbers::{has_decimal, is_long_decimal};
 pub(crate) use self::order::{exact_length, sort_items};
 pub use self::variants::{Differ, Variants, check_variants, check_variants_in, check_variants_with};
 pub(crate) use self::variants::{Symmetry, check_read_back, digest};
+#[cfg(feature = "stored")]
+pub(crate) use self::variants::{check_encoding, check_pair};
 
 /// What a type learns when it asks whether the format is human-readable. `Uuid` and `IpAddr` are then texts, as in JSON.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -1,12 +1,12 @@
 //! Which numbers fit a float or a `Decimal`.
 
-use std::any::type_name;
 use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::{Error, Ignored, decode, encode_as, parts};
+use super::{Error, Ignored, decode, parts, unsorted};
 use crate::assumptions::{self, DECIMAL_MAX, DECIMAL_PLACES_MAX};
+use crate::erased::{Inspectable, Unsized};
 use crate::learned;
 
 /// Floats are kept as their bits, so that they can be compared.
@@ -91,9 +91,9 @@ fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'_').count())
 }
 
-pub(crate) fn has_decimal<T: Serialize>(value: &T) -> bool {
+pub(crate) fn has_decimal(value: &dyn Inspectable) -> bool {
     let mut has_decimal = false;
-    parts::each(value, &mut |part| has_decimal |= is_decimal(&part)).is_ok() && has_decimal
+    value.each_part(&mut |part| has_decimal |= is_decimal(&part)).is_ok() && has_decimal
 }
 
 fn is_decimal(part: &parts::Part) -> bool {
@@ -107,12 +107,16 @@ impl Ignored {
     ///
     /// That has rounded a number.
     pub fn check_numbers<T: Serialize + ?Sized>(&self, read: &T) -> Result<(), Error> {
+        self.check_numbers_of(&Unsized(read))
+    }
+
+    pub(crate) fn check_numbers_of(&self, read: &dyn Inspectable) -> Result<(), Error> {
         if self.buffered_numbers.is_empty() && self.long_decimals.is_empty() {
             return Ok(());
         }
         let mut kept = BTreeSet::new();
         let mut has_decimal = false;
-        let walked = parts::each(read, &mut |part| {
+        let walked = read.each_part(&mut |part| {
             has_decimal |= is_decimal(&part);
             kept.extend(part.number.map(|(_, number)| number).filter(|number| !number.is_small()));
         });
@@ -129,16 +133,16 @@ impl Ignored {
         let has_rounded = self.buffered_numbers.difference(&kept).any(is_rounded)
             || (has_decimal && self.has_lost_long_decimal(read));
         if walked.is_ok() && has_rounded {
-            return Err(Error::rounded(type_name::<T>()));
+            return Err(Error::rounded(read.name_of_type()));
         }
         Ok(())
     }
 
-    fn has_lost_long_decimal<T: Serialize + ?Sized>(&self, read: &T) -> bool {
+    fn has_lost_long_decimal(&self, read: &dyn Inspectable) -> bool {
         if self.long_decimals.is_empty() {
             return false;
         }
-        let Ok(written) = encode_as(read, self.form) else { return false };
+        let Ok(written) = unsorted(read, self.form) else { return false };
         let kept = decode::nested_texts(&written);
         self.long_decimals.iter().any(|text| !kept.contains(text.as_str()))
     }

@@ -1,6 +1,5 @@
 //! Compares what a type has written with what it reads back. Values need not be `PartialEq`, and a type may tidy what it reads.
 
-use std::any::type_name;
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 
@@ -8,8 +7,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::numbers::Number;
-use super::{Error, Ignored, decode, encode, parts, same_items};
+use super::{Error, Form, Ignored, decode, decode_into, parts, same_items, unsorted};
 use crate::assumptions::is_cow;
+use crate::erased::{AnyPair, Inspectable, Pair, Target, Unsized, never_differs};
 
 /// How many parts of each kind a value has in each place, with the name of their type. It holds only within one process.
 #[derive(Debug)]
@@ -18,8 +18,12 @@ pub struct Variants(BTreeMap<(u64, u64), (usize, &'static str)>);
 impl Variants {
     /// A value that has no compact form has an empty one, which agrees with any other.
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Self {
+        Self::of_any(&Unsized(value))
+    }
+
+    fn of_any(value: &dyn Inspectable) -> Self {
         let mut counts = BTreeMap::new();
-        let walked = parts::each(value, &mut |part| {
+        let walked = value.each_part(&mut |part| {
             counts.entry((part.place, part.kind)).or_insert((0, part.type_name)).0 += 1;
         });
         Self(walked.map(|()| counts).unwrap_or_default())
@@ -49,11 +53,28 @@ impl Variants {
 ///
 /// It has another variant of an untagged enum.
 pub fn check_variants<T: Serialize>(written: &T, read: &T) -> Result<(), Error> {
-    let name = type_name::<T>();
-    if discriminant(written) != discriminant(read) && !is_cow(name) {
+    compare(written, read, discriminant(written) != discriminant(read))
+}
+
+/// [`check_variants`] for a value and its copy.
+pub(crate) fn check_pair(pair: &dyn AnyPair) -> Result<(), Error> {
+    compare(pair.written(), pair.read(), pair.has_other_discriminant())
+}
+
+fn compare(
+    written: &dyn Inspectable,
+    read: &dyn Inspectable,
+    has_other_discriminant: bool,
+) -> Result<(), Error> {
+    let name = written.name_of_type();
+    if has_other_discriminant && !is_cow(name) {
         return Err(Error::other_variant(name));
     }
-    if digest(written) == digest(read) { Ok(()) } else { Variants::of(written).check(&Variants::of(read)) }
+    if digest(written) == digest(read) {
+        Ok(())
+    } else {
+        Variants::of_any(written).check(&Variants::of_any(read))
+    }
 }
 
 /// Like [`check_variants`], with the encoding of `written`. One that its type rejects for another reason passes, because nobody misreads it.
@@ -62,7 +83,7 @@ pub fn check_variants<T: Serialize>(written: &T, read: &T) -> Result<(), Error> 
 ///
 /// As for [`check_variants`].
 pub fn check_variants_in<T: Serialize + DeserializeOwned>(written: &T, cbor: &[u8]) -> Result<(), Error> {
-    check_variants_with(written, cbor, |_, _| false)
+    check_variants_with(written, cbor, never_differs)
 }
 
 /// Whether two values are known to differ, by other means than serde.
@@ -78,34 +99,35 @@ pub fn check_variants_with<T: Serialize + DeserializeOwned>(
     cbor: &[u8],
     differ: Differ<T>,
 ) -> Result<(), Error> {
-    match decode(cbor) {
-        Ok((read, ignored)) => check_read_back(written, &read, &ignored, differ),
+    check_encoding(&mut Pair::new(written, differ), cbor)
+}
+
+pub(crate) fn check_encoding(pair: &mut dyn AnyPair, cbor: &[u8]) -> Result<(), Error> {
+    match decode_into(cbor, pair.copy()) {
+        Ok(ignored) => check_read_back(pair, &ignored),
         Err(error) if error.is_other_variant() => Err(error),
         Err(_) => Ok(()),
     }
 }
 
-pub(crate) fn check_read_back<T: Serialize>(
-    written: &T,
-    read: &T,
-    ignored: &Ignored,
-    differ: Differ<T>,
-) -> Result<(), Error> {
+pub(crate) fn check_read_back(pair: &dyn AnyPair, ignored: &Ignored) -> Result<(), Error> {
     // A type that tidies its data differs too, but serde shows that.
-    let have_same_data =
-        || matches!((encode(written), encode(read)), (Ok(one), Ok(other)) if same_items(&one, &other));
+    let have_same_data = || {
+        let encoded = [pair.written(), pair.read()].map(|value| unsorted(value, Form::Compact));
+        matches!(encoded, [Ok(one), Ok(other)] if same_items(&one, &other))
+    };
     match ignored.twins {
-        Some(name) if differ(written, read) && have_same_data() => Err(Error::other_variant(name)),
-        _ if ignored.may_differ => check_variants(written, read),
+        Some(name) if pair.differs() && have_same_data() => Err(Error::other_variant(name)),
+        _ if ignored.may_differ => check_pair(pair),
         _ => Ok(()),
     }
 }
 
 /// Equal for equal [`Variants`]. It saves their allocations.
-pub(crate) fn digest<T: Serialize>(value: &T) -> Option<u64> {
+pub(crate) fn digest(value: &dyn Inspectable) -> Option<u64> {
     let mut sum = 0_u64;
     let mut add = |part: parts::Part| sum = sum.wrapping_add(crate::hash::mix(part.place, part.kind));
-    parts::each(value, &mut add).ok().map(|()| sum)
+    value.each_part(&mut add).ok().map(|()| sum)
 }
 
 /// Whether a type reads as it writes. With `from` or `deserialize_with` it may not, and postcard then misreads only some values.
@@ -116,11 +138,13 @@ pub(crate) struct Symmetry {
 }
 
 impl Symmetry {
-    pub(crate) fn of<T: Serialize + DeserializeOwned>(value: &T) -> Self {
-        let expected = encode(value).map(|cbor| decode::expected::<T>(&cbor)).unwrap_or_default();
+    /// `target` has the type of `value`, and keeps what it has.
+    pub(crate) fn of(value: &dyn Inspectable, target: &mut dyn Target) -> Self {
+        let expected =
+            unsorted(value, Form::Compact).map(|cbor| decode::expected(&cbor, target)).unwrap_or_default();
         let mut integers = expected.integers.into_iter();
         let mut has_same_integers = true;
-        let walked = parts::each(value, &mut |part| {
+        let walked = value.each_part(&mut |part| {
             if let Some((written, Number::Integer(_))) = part.number {
                 has_same_integers &= integers.next().is_none_or(|read| read.trim_matches('`') == written);
             }

@@ -204,15 +204,14 @@ pub fn check<K: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<(), Strin
         Ok((key, _)) => is_stored_as(&key, stored),
         Err(_) => trace::trace::<K>(stored).failure == Some(Failure::Value),
     };
-    if fits { Ok(()) } else { Err(misfit::<K>()) }
+    if fits { Ok(()) } else { Err(misfit(type_name::<K>())) }
 }
 
 /// Why a map cannot be used with this type of key.
-pub fn misfit<K>() -> String {
+pub fn misfit(key_type: &str) -> String {
     format!(
-        "the map has a key that `{}` writes differently, so lookups and ranges would miss it: \
-         restore the earlier type of its keys, and move the rows to a new map with `drain`",
-        type_name::<K>()
+        "the map has a key that `{key_type}` writes differently, so lookups and ranges would miss it: \
+         restore the earlier type of its keys, and move the rows to a new map with `drain`"
     )
 }
 

@@ -15,7 +15,7 @@ use std::ops::{Index, IndexMut};
 use crate::varint;
 
 #[derive(Debug)]
-pub(super) struct Layout<'a> {
+pub(crate) struct Layout<'a> {
     pub(super) nodes: Vec<Node<'a>>,
     pub(super) root: Id,
 }
@@ -24,7 +24,7 @@ pub(super) struct Layout<'a> {
 pub(super) type Id = usize;
 
 #[derive(Debug)]
-pub(super) struct Node<'a> {
+pub(crate) struct Node<'a> {
     pub(super) kind: Kind,
     /// A struct ignores unknown fields, or an enum has a variant for unknown names.
     pub(super) is_open: bool,

@@ -12,7 +12,7 @@ mod layout;
 mod lost;
 mod probe;
 pub mod read;
-mod record;
+pub(crate) mod record;
 pub mod reply;
 #[cfg(feature = "json")]
 mod shape;
@@ -28,7 +28,7 @@ use std::rc::Rc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use self::layout::Layout;
+pub(crate) use self::layout::Layout;
 use self::read::Role;
 #[cfg(feature = "json")]
 pub use self::shape::shape_of;
@@ -129,17 +129,24 @@ pub type OfType = fn() -> Rc<[u8]>;
 /// Like [`Signature::of_type`], encoded.
 #[must_use]
 pub fn of_type<T: DeserializeOwned + 'static>() -> Rc<[u8]> {
+    traced(TypeId::of::<T>(), trace::layout_of::<T>)
+}
+
+#[inline]
+fn traced(type_id: TypeId, layout: fn() -> Layout<'static>) -> Rc<[u8]> {
     thread_local!(static TRACED: Memo<Rc<[u8]>> = const { Memo::new() });
-    memo::get_or_insert(&TRACED, (TypeId::of::<T>(), 0), || trace::layout_of::<T>().to_bytes().into())
+    memo::get_or_insert(&TRACED, (type_id, 0), || layout().to_bytes().into())
 }
 
 /// Like [`of_type`], for a type that may not be `Deserialize`. Only the types of the standard library are known.
 #[must_use]
 pub fn of_type_name<T: 'static>() -> Rc<[u8]> {
+    parsed(TypeId::of::<T>(), std::any::type_name::<T>())
+}
+
+fn parsed(type_id: TypeId, name: &'static str) -> Rc<[u8]> {
     thread_local!(static PARSED: Memo<Rc<[u8]>> = const { Memo::new() });
-    memo::get_or_insert(&PARSED, (TypeId::of::<T>(), 0), || {
-        trace::layout_of_name(std::any::type_name::<T>()).to_bytes().into()
-    })
+    memo::get_or_insert(&PARSED, (type_id, 0), || trace::layout_of_name(name).to_bytes().into())
 }
 
 /// The signature of a value that was encoded as `body`. A body with names needs only that of its type.

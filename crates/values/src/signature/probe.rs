@@ -178,7 +178,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Stop> {
         let entered = self.enter::<V>(Kind::Any, 0, &[]);
-        if matches!(self.task, Task::Follow([])) && is_buffer::<V::Value>() {
+        if matches!(self.task, Task::Follow([])) && is_buffer(type_name::<V::Value>()) {
             // Each variant of an untagged enum rejects this, and says what it expects.
             return visitor.visit_map(MapDeserializer::new([((), ())].into_iter()));
         }

@@ -7,9 +7,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::layout::Layout;
-use super::{Mismatch, compare, lost, of_type, record, transcode};
-use crate::body::{self, decimals};
+use super::{Mismatch, OfType, compare, lost, of_type, transcode};
+use crate::body::{self, Undecoded, decimals};
 use crate::cbor::{self, Symmetry};
+use crate::erased::{BodySlot, filled};
 use crate::hash::hash;
 use crate::memo::{self, Memo};
 
@@ -77,14 +78,16 @@ pub fn value<T>(body: &[u8], signature: &[u8], role: Role) -> Result<T, Unread>
 where
     T: Serialize + DeserializeOwned + 'static,
 {
-    let read = match body::in_body(body) {
-        None if signature.is_empty() || is_agreed::<T>(signature) => {
-            body::decode_exact(body).map_err(Failure::from)
-        }
-        None => from_unfamiliar(body, signature, role),
-        Some(named) => from_named(body, named, signature, role),
-    };
-    read.map_err(|failure| explain(failure, signature, &of_type::<T>(), role))
+    if is_familiar(body, signature, TypeId::of::<T>()) {
+        return match body::decode_compact(body) {
+            Ok(value) => Ok(value),
+            Err(error) => Err(rejected(error, signature, of_type::<T>, role)),
+        };
+    }
+    let mut value = None;
+    Reader { slot: &mut value, type_id: TypeId::of::<T>(), of_type: of_type::<T>, role }
+        .read(body, signature)?;
+    Ok(filled(value))
 }
 
 /// Reads a message in postcard whose signature [is agreed](is_agreed). Only an error needs that.
@@ -97,8 +100,10 @@ pub fn agreed<'a, T: Serialize + DeserializeOwned + 'static>(
     body: &[u8],
     signature: impl FnOnce() -> &'a [u8],
 ) -> Result<T, Unread> {
-    body::decode_exact(body)
-        .map_err(|error| explain(error.into(), signature(), &of_type::<T>(), Role::Message))
+    match body::decode_compact(body) {
+        Ok(value) => Ok(value),
+        Err(error) => Err(rejected(error, signature(), of_type::<T>, Role::Message)),
+    }
 }
 
 /// Fails if a message is not read because of its type. One with a familiar signature is not decoded for that.
@@ -110,10 +115,10 @@ pub fn check<T>(body: &[u8], signature: &[u8]) -> Result<(), Unread>
 where
     T: Serialize + DeserializeOwned + 'static,
 {
-    if signature.is_empty() || (body::in_body(body).is_none() && is_agreed::<T>(signature)) {
-        return Ok(());
+    if !signature.is_empty() && !is_familiar(body, signature, TypeId::of::<T>()) {
+        value::<T>(body, signature, Role::Message)?;
     }
-    value::<T>(body, signature, Role::Message).map(drop)
+    Ok(())
 }
 
 /// Whether this thread has found that a `T` reads the postcard of this signature as it was written.
@@ -123,32 +128,95 @@ pub fn is_agreed<T: 'static>(signature: &[u8]) -> bool {
     memo::get(&AGREED, (TypeId::of::<T>(), hash(signature))).is_some()
 }
 
-/// The types agree if the value that was read has the signature of the one that was written.
-#[inline(never)]
-fn from_unfamiliar<T>(body: &[u8], signature: &[u8], role: Role) -> Result<T, Failure>
-where
-    T: Serialize + DeserializeOwned + 'static,
-{
-    if let Ok((value, long_decimals)) = body::counting_long_decimals::<T>(body)
-        && record::layout_of(&value).is_ok_and(|own| agree(signature, &own))
-    {
-        decimals::check(&value, long_decimals)?;
-        // What a type writes says nothing about what it reads if it has `deserialize_with`.
-        if Symmetry::of(&value).is_complete() || agree(signature, &parse(&of_type::<T>())?) {
-            memo::insert(&AGREED, (TypeId::of::<T>(), hash(signature)), ());
-            return Ok(value);
-        } else if postcard::to_allocvec(&value).is_ok_and(|own| own == body) {
-            return Ok(value);
+/// Whether a body is postcard that the type with this id can take as it is.
+#[inline]
+fn is_familiar(body: &[u8], signature: &[u8], type_id: TypeId) -> bool {
+    body::in_body(body).is_none()
+        && (signature.is_empty() || memo::get(&AGREED, (type_id, hash(signature))).is_some())
+}
+
+/// Reads a value that has names, or an unfamiliar signature.
+struct Reader<'a> {
+    slot: &'a mut dyn BodySlot,
+    type_id: TypeId,
+    of_type: OfType,
+    role: Role,
+}
+
+impl Reader<'_> {
+    fn read(&mut self, body: &[u8], signature: &[u8]) -> Result<(), Unread> {
+        let read = match body::in_body(body) {
+            None => self.read_unfamiliar(body, signature),
+            Some(named) => self.read_named(body, named, signature),
+        };
+        read.map_err(|failure| explain(failure, signature, &(self.of_type)(), self.role))
+    }
+
+    /// The types agree if the value that was read has the signature of the one that was written.
+    fn read_unfamiliar(&mut self, body: &[u8], signature: &[u8]) -> Result<(), Failure> {
+        if let Ok(long_decimals) = body::read_compact(body, self.slot)
+            && self.slot.sendable().layout().is_ok_and(|own| agree(signature, &own))
+        {
+            decimals::check(self.slot, long_decimals)?;
+            let (value, mut is_symmetric) = (self.slot.sendable(), false);
+            self.slot.with_another(&mut |target| is_symmetric = Symmetry::of(value, target).is_complete());
+            // What a type writes says nothing about what it reads if it has `deserialize_with`.
+            if is_symmetric || agree(signature, &parse(&(self.of_type)())?) {
+                memo::insert(&AGREED, (self.type_id, hash(signature)), ());
+                return Ok(());
+            }
+            let mut own = Vec::new();
+            if value.append_compact(&mut own, false).is_ok() && own == body {
+                return Ok(());
+            }
+        }
+        let written = parse(signature)?;
+        self.read_cbor(&transcode::to_cbor(&written, body)?)?;
+        let objections = compare::by_names(&written, &parse(&(self.of_type)())?);
+        // The value shows the tuples that its type hides.
+        let swapped = || compare::by_names(&written, &self.slot.sendable().layout().ok()?).swapped;
+        match objections.renamed.or(objections.swapped).or_else(swapped) {
+            Some(reason) => Err(Failure::Doubtful(reason)),
+            None => Ok(()),
         }
     }
-    let written = parse(signature)?;
-    let value = from_cbor(&transcode::to_cbor(&written, body)?, role)?;
-    let objections = compare::by_names(&written, &parse(&of_type::<T>())?);
-    // The value shows the tuples that its type hides.
-    let swapped = || compare::by_names(&written, &record::layout_of(&value).ok()?).swapped;
-    match objections.renamed.or(objections.swapped).or_else(swapped) {
-        Some(reason) => Err(Failure::Doubtful(reason)),
-        None => Ok(value),
+
+    /// The signature is that of the writer's type.
+    fn read_named(&mut self, body: &[u8], named: &[u8], signature: &[u8]) -> Result<(), Failure> {
+        if signature.is_empty() {
+            return Ok(match self.role {
+                Role::Message => body::read_whole(body, self.slot),
+                Role::Reply => body::read_exact(body, self.slot).map(drop),
+            }?);
+        }
+        let own = (self.of_type)();
+        if *own == *signature {
+            return self.read_cbor(named);
+        }
+        let objections = compare::by_names(&parse(signature)?, &parse(&own)?);
+        if let Some(reason) = objections.swapped {
+            return Err(Failure::Doubtful(reason));
+        }
+        self.read_cbor(named)?;
+        for variant in objections.caught {
+            let rewritten = cbor::unsorted(self.slot.sendable(), cbor::Form::of(named))?;
+            if lost::occurrences(&variant, &rewritten) < lost::occurrences(&variant, named) {
+                return Err(Failure::Doubtful(format!(
+                    "the reader has no variant `{}`",
+                    shortened(&variant)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn read_cbor(&mut self, sent: &[u8]) -> Result<(), Failure> {
+        let ignored = cbor::decode_into(sent, self.slot)?;
+        ignored.check_numbers_of(self.slot.sendable())?;
+        match dropped_field(sent, self.slot, &ignored, self.role)? {
+            Some(field) => Err(Failure::Doubtful(format!("the reader has no field `{field}`"))),
+            None => Ok(()),
+        }
     }
 }
 
@@ -156,42 +224,6 @@ pub(super) fn agree(signature: &[u8], own: &Layout<'_>) -> bool {
     let agreement = || compare::by_position(&Layout::from_bytes(signature)?, own);
     own.to_bytes() == signature
         || agreement().is_some_and(|agreement| !agreement.is_reader_unknown && agreement.appended.is_none())
-}
-
-/// The signature is that of the writer's type.
-#[inline(never)]
-fn from_named<T>(body: &[u8], named: &[u8], signature: &[u8], role: Role) -> Result<T, Failure>
-where
-    T: Serialize + DeserializeOwned + 'static,
-{
-    if signature.is_empty() {
-        return Ok(if role == Role::Message { body::decode_whole(body) } else { body::decode_exact(body) }?);
-    }
-    let own = of_type::<T>();
-    if *own == *signature {
-        return from_cbor(named, role);
-    }
-    let objections = compare::by_names(&parse(signature)?, &parse(&own)?);
-    if let Some(reason) = objections.swapped {
-        return Err(Failure::Doubtful(reason));
-    }
-    let value = from_cbor(named, role)?;
-    for variant in objections.caught {
-        let rewritten = cbor::encode_as(&value, cbor::Form::of(named))?;
-        if lost::occurrences(&variant, &rewritten) < lost::occurrences(&variant, named) {
-            return Err(Failure::Doubtful(format!("the reader has no variant `{}`", shortened(&variant))));
-        }
-    }
-    Ok(value)
-}
-
-fn from_cbor<T: Serialize + DeserializeOwned>(sent: &[u8], role: Role) -> Result<T, Failure> {
-    let (value, ignored) = cbor::decode::<T>(sent)?;
-    ignored.check_numbers(&value)?;
-    match dropped_field(sent, &value, &ignored, role)? {
-        Some(field) => Err(Failure::Doubtful(format!("the reader has no field `{field}`"))),
-        None => Ok(value),
-    }
 }
 
 /// Reads a message in CBOR. [`Ignored::with_value`](cbor::Ignored::with_value) also has the dropped fields of flattened and tagged parts.
@@ -202,25 +234,31 @@ fn from_cbor<T: Serialize + DeserializeOwned>(sent: &[u8], role: Role) -> Result
 pub fn noting_dropped<T: Serialize + DeserializeOwned>(
     sent: &[u8],
 ) -> Result<(T, cbor::Ignored), cbor::Error> {
-    let (message, mut ignored) = cbor::decode::<T>(sent)?;
-    ignored.check_numbers(&message)?;
-    if ignored.with_value.is_none() {
-        ignored.with_value = dropped_field(sent, &message, &ignored, Role::Message)?;
-    }
-    Ok((message, ignored))
+    let mut message = None;
+    let ignored = read_noting_dropped(sent, &mut message)?;
+    Ok((filled(message), ignored))
 }
 
-/// A field of `sent` that `value` should have and lacks, also in a flattened or tagged part.
-fn dropped_field<T: Serialize + DeserializeOwned>(
+fn read_noting_dropped(sent: &[u8], slot: &mut dyn BodySlot) -> Result<cbor::Ignored, cbor::Error> {
+    let mut ignored = cbor::decode_into(sent, slot)?;
+    ignored.check_numbers_of(slot.sendable())?;
+    if ignored.with_value.is_none() {
+        ignored.with_value = dropped_field(sent, slot, &ignored, Role::Message)?;
+    }
+    Ok(ignored)
+}
+
+/// A field of `sent` that the value in `slot` should have and lacks, also in a flattened or tagged part.
+fn dropped_field(
     sent: &[u8],
-    value: &T,
+    slot: &dyn BodySlot,
     ignored: &cbor::Ignored,
     role: Role,
 ) -> Result<Option<String>, cbor::Error> {
     if !ignored.may_have_dropped() {
         return Ok(None);
     }
-    let own = cbor::encode_sorted(value, ignored.form)?;
+    let own = cbor::sorted(slot.sendable(), ignored.form)?;
     if cbor::unmarked(&own) == cbor::unmarked(sent) {
         return Ok(None);
     }
@@ -233,14 +271,23 @@ fn dropped_field<T: Serialize + DeserializeOwned>(
         return Ok(None);
     }
     let rewrite = |cbor: &[u8]| {
-        let (value, unread) = cbor::decode::<T>(cbor).ok()?;
-        Some((cbor::encode_sorted(&value, ignored.form).ok()?, unread))
+        let mut rewritten = None;
+        slot.with_another(&mut |copy| {
+            let Ok(unread) = cbor::decode_into(cbor, copy) else { return };
+            rewritten = cbor::sorted(copy.sendable(), ignored.form).ok().map(|again| (again, unread));
+        });
+        rewritten
     };
     Ok(lost::dropped_field(sent, ignored, &own, &rewrite))
 }
 
 fn parse(signature: &[u8]) -> Result<Layout<'_>, Failure> {
     Layout::from_bytes(signature).ok_or_else(|| Failure::Doubtful("its signature is malformed".to_owned()))
+}
+
+#[cold]
+fn rejected(error: Undecoded, signature: &[u8], of_type: OfType, role: Role) -> Unread {
+    explain(error.into(), signature, &of_type(), role)
 }
 
 #[cold]

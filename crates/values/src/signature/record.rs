@@ -10,7 +10,7 @@ use crate::assumptions::is_derived_wrapper;
 use crate::cbor::Error;
 
 #[inline(never)]
-pub(super) fn layout_of<T: Serialize>(value: &T) -> Result<Layout<'static>, Error> {
+pub(crate) fn layout_of<T: Serialize>(value: &T) -> Result<Layout<'static>, Error> {
     let mut recorder = Recorder::default();
     let id = recorder.layout.add(Kind::Unknown);
     recorder.layout.root = id;

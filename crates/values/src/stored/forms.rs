@@ -6,11 +6,13 @@ use serde::de::DeserializeOwned;
 
 use super::identity::Place;
 use super::unknown::Unknown;
-use super::{Tree, decode, decode_noting};
+use super::{Tree, decode, decode_noting, reason};
 use crate::cbor::{self, Form, Ignored, same_items};
+use crate::erased::{AnyPair, Encodable, Pair, never_differs};
 
 /// Reads a value as its type, and writes it again in a form.
 pub type Rewrite<'a> = dyn Fn(&[u8], Form) -> Result<(Bytes, Ignored), String> + 'a;
+type RewriteFn = fn(&[u8], Form) -> Result<(Bytes, Ignored), String>;
 
 /// Encodes a value, and checks that it reads back. `newest` is the form that the store allows. Call it in the scope of a system.
 ///
@@ -18,19 +20,22 @@ pub type Rewrite<'a> = dyn Fn(&[u8], Form) -> Result<(Bytes, Ignored), String> +
 ///
 /// The reason why it cannot be stored.
 pub fn write<T: Serialize + DeserializeOwned>(value: &T, newest: Form) -> Result<Bytes, String> {
-    let bytes = encode_as(value, newest)?;
-    let read_back = decode_noting::<T>(&bytes);
-    let is_right = read_back.as_ref().is_ok_and(|(read, ignored)| {
-        is_certain(&bytes, newest, ignored)
-            && (!ignored.may_differ || cbor::check_variants(value, read).is_ok())
+    write_pair(&mut Pair::new(value, never_differs), newest, rewrite::<T>)
+}
+
+fn write_pair(pair: &mut dyn AnyPair, newest: Form, rewrite: RewriteFn) -> Result<Bytes, String> {
+    let bytes = sorted(pair.written(), newest)?;
+    let read_back = cbor::decode_into(&bytes, pair.copy());
+    let is_right = read_back.as_ref().is_ok_and(|ignored| {
+        is_certain(&bytes, newest, ignored) && (!ignored.may_differ || cbor::check_pair(pair).is_ok())
     });
-    let both = || Encoded {
-        readable: unchanged_as(value, Form::Readable),
-        compact: unchanged_as(value, Form::Compact),
+    let mut both = || Encoded {
+        readable: unchanged_as(pair, Form::Readable),
+        compact: unchanged_as(pair, Form::Compact),
     };
-    let bytes = if is_right { bytes } else { both().choose(newest, &rewrite::<T>)? };
-    if read_back.is_ok_and(|(_, ignored)| ignored.has_untagged)
-        && let Some(marked) = cbor::with_marks(value, &bytes)
+    let bytes = if is_right { bytes } else { both().choose(newest, &rewrite)? };
+    if read_back.is_ok_and(|ignored| ignored.has_untagged)
+        && let Some(marked) = cbor::marked_copy(pair, &bytes)
     {
         return Ok(marked.into());
     }
@@ -53,14 +58,27 @@ pub fn replace_at<T: Serialize + DeserializeOwned>(
     new: &T,
     newest: Form,
 ) -> Result<Bytes, String> {
-    let (_, ignored) = decode_noting::<T>(old)?;
-    let Some(unknown) = Unknown::of(old, &ignored, &rewrite::<T>)? else { return write(new, newest) };
+    replace_pair(place, old, &mut Pair::new(new, never_differs), newest, rewrite::<T>)
+}
+
+fn replace_pair(
+    place: Place,
+    old: &[u8],
+    new: &mut dyn AnyPair,
+    newest: Form,
+    rewrite: RewriteFn,
+) -> Result<Bytes, String> {
+    let ignored = cbor::decode_into(old, new.copy()).map_err(reason)?;
+    let Some(unknown) = Unknown::of(old, &ignored, &rewrite)? else {
+        return write_pair(new, newest, rewrite);
+    };
     let changed = match unknown.form() {
-        Form::Compact => write(new, Form::Compact)?,
+        Form::Compact => write_pair(new, Form::Compact, rewrite)?,
         Form::Readable => unchanged_as(new, Form::Readable)?,
     };
     let full = unknown.carry_into(&changed, place)?.encode();
-    decode::<T>(&full).map(|_| full)
+    cbor::decode_into(&full, new.copy()).map_err(reason)?;
+    Ok(full)
 }
 
 /// The [`Rewrite`] of a `T`.
@@ -74,13 +92,18 @@ pub fn rewrite<T: Serialize + DeserializeOwned>(
 
 /// Equal values get equal bytes, so that a replay of a workflow writes what the first execution wrote.
 pub fn encode_as<T: Serialize>(value: &T, form: Form) -> Result<Bytes, String> {
-    cbor::encode_sorted(value, form).map(Bytes::from).map_err(|error| error.to_string())
+    sorted(value, form)
+}
+
+fn sorted(value: &dyn Encodable, form: Form) -> Result<Bytes, String> {
+    cbor::sorted(value, form).map(Bytes::from).map_err(reason)
 }
 
 /// Fails if it would be read as another variant.
-fn unchanged_as<T: Serialize + DeserializeOwned>(value: &T, form: Form) -> Result<Bytes, String> {
-    let bytes = encode_as(value, form)?;
-    cbor::check_variants_in(value, &bytes).map(|()| bytes).map_err(|error| error.to_string())
+fn unchanged_as(pair: &mut dyn AnyPair, form: Form) -> Result<Bytes, String> {
+    let bytes = sorted(pair.written(), form)?;
+    cbor::check_encoding(pair, &bytes).map_err(reason)?;
+    Ok(bytes)
 }
 
 /// Whether a value that was written in the form `newest`, and has been read back, needs no [choice](Encoded::choose).

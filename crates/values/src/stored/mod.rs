@@ -27,20 +27,28 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {
 
 /// [`cbor::encode_as`], unchecked.
 pub fn encode_as<T: Serialize + ?Sized>(value: &T, form: Form) -> Result<Bytes, String> {
-    cbor::encode_as(value, form).map(Bytes::from).map_err(|error| error.to_string())
+    cbor::encode_as(value, form).map(Bytes::from).map_err(reason)
 }
 
 /// [`cbor::decode`], without what the type has ignored.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    decode_noting(bytes).map(|(value, _)| value)
+    Ok(decode_noting(bytes)?.0)
 }
 
 /// Like [`decode`], for a reader that cannot [check its numbers](Ignored::check_numbers) afterwards.
 pub fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    cbor::decode_exact(bytes).map_err(|error| error.to_string())
+    cbor::decode_exact(bytes).map_err(reason)
 }
 
 /// Like [`decode`], with the fields that the type has ignored.
 pub fn decode_noting<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Ignored), String> {
-    cbor::decode(bytes).map_err(|error| error.to_string())
+    cbor::decode(bytes).map_err(reason)
+}
+
+#[expect(
+    clippy::needless_pass_by_value,
+    reason = "it is for `map_err`, where a closure would be compiled for each type"
+)]
+fn reason(error: cbor::Error) -> String {
+    error.to_string()
 }

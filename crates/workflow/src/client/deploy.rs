@@ -3,13 +3,15 @@
 use std::fmt;
 use std::sync::Arc;
 
-use durable::{SpawnError, Store};
+use durable::{Caller, SpawnError, Store, Value};
 use futures_util::{StreamExt, stream};
+use netkernel::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::Workflows;
 use crate::client::kind::Kind;
+use crate::client::settings::Settings;
 use crate::execution::definition::Definition;
 use crate::execution::{Execution, check};
 use crate::format::error::Error;
@@ -86,8 +88,7 @@ impl<I: Serialize + DeserializeOwned + 'static, O: Serialize + 'static> Workflow
     ///
     /// [`Error::Store`]
     pub async fn check_deploy(&self, kind: Kind<I, O>) -> Result<DeployCheck, Error> {
-        let definition = Arc::new(kind.define(&self.store, self.name()).map_err(Error::invalid)?);
-        self.check_each(|key, summary, entries| impact(&definition, key, &summary, entries)).await
+        check(&self.store, self.name(), Some(kind.settings)).await
     }
 
     /// Like [`check_deploy`](Self::check_deploy), for new code that lacks this kind.
@@ -96,24 +97,7 @@ impl<I: Serialize + DeserializeOwned + 'static, O: Serialize + 'static> Workflow
     ///
     /// [`Error::Store`]
     pub async fn check_removal(&self) -> Result<DeployCheck, Error> {
-        self.check_each(|_, _, _| Some(Impact::Abandoned)).await
-    }
-
-    async fn check_each(
-        &self,
-        impact: impl Fn(&str, Summary, Vec<Entry>) -> Option<Impact>,
-    ) -> Result<DeployCheck, Error> {
-        let keys = self.keys_to_check().await?;
-        let mut runs = stream::iter(keys).map(|key| self.read_unfinished(key)).buffered(RUNS_AT_ONCE);
-        let mut check = DeployCheck::default();
-        while let Some(read) = runs.next().await {
-            let Some((key, summary, entries)) = read? else { continue };
-            check.replayed += 1;
-            if let Some(impact) = impact(&key, summary, entries) {
-                check.affected.push(AffectedRun { kind: self.name().to_owned(), key, impact });
-            }
-        }
-        Ok(check)
+        check(&self.store, self.name(), None).await
     }
 
     /// Lets this node describe the runs of a kind, and execute none. It is for a [check](Self::check_deploy) on a restored backup.
@@ -125,6 +109,39 @@ impl<I: Serialize + DeserializeOwned + 'static, O: Serialize + 'static> Workflow
     pub fn spawn_inert(store: &Store, name: &str) -> Result<Self, SpawnError> {
         store.spawn(&[KIND_PREFIX, name].concat(), durable::Kind::<Inert>::default())?;
         Ok(Self::new(store, name))
+    }
+}
+
+/// `settings` are those of the new code, unless it lacks the kind. The box keeps this code out of the crate that awaits it.
+fn check<'a>(
+    store: &'a Caller,
+    name: &'a str,
+    settings: Option<Settings>,
+) -> BoxFuture<'a, Result<DeployCheck, Error>> {
+    Box::pin(async move {
+        let definition =
+            settings.map(|settings| settings.define(store, name)).transpose().map_err(Error::invalid)?;
+        Workflows::new(store, name).check_each(definition.map(Arc::new)).await
+    })
+}
+
+impl Workflows<Value, Value> {
+    async fn check_each(&self, definition: Option<Arc<Definition>>) -> Result<DeployCheck, Error> {
+        let keys = self.keys_to_check().await?;
+        let mut runs = stream::iter(keys).map(|key| self.read_unfinished(key)).buffered(RUNS_AT_ONCE);
+        let mut check = DeployCheck::default();
+        while let Some(read) = runs.next().await {
+            let Some((key, summary, entries)) = read? else { continue };
+            check.replayed += 1;
+            let impact = match &definition {
+                Some(definition) => impact(definition, &key, &summary, entries),
+                None => Some(Impact::Abandoned),
+            };
+            if let Some(impact) = impact {
+                check.affected.push(AffectedRun { kind: self.name().to_owned(), key, impact });
+            }
+        }
+        Ok(check)
     }
 
     /// Without the index, which a restored store lacks, they include those of finished runs.

@@ -1,37 +1,28 @@
 //! Kinds of workflows: a function, and the settings of its runs.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use durable::Schedule;
 use durable::names::SortKey;
-use durable::{Caller, Schedule, SpawnError};
 use genserver::Resources;
-use netkernel::host::{self, Tasks};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use values::cbor::Form;
 
-use crate::execution::busy_keys::BusyKeys;
-use crate::execution::definition::{Admission, Check, Definition, Function, Indexes, InputType, OfInput};
-use crate::execution::handover::Records;
+use super::settings::Settings;
+use crate::execution::definition::{Check, Function, InputType, OfInput};
 use crate::execution::retry::Retry;
-use crate::execution::runtime::{can_isolate, isolated};
-use crate::execution::slots::Slots;
-use crate::execution::wave::Wave;
-use crate::format::deaths::Process;
-use crate::format::error::Error;
-use crate::format::failure::{Failure, shortened};
+use crate::format::failure::Failure;
+use crate::format::failure::shortened;
 use crate::format::payload::Payload;
 use crate::format::readers::Readers;
 use crate::format::timetable::Overlap;
-use crate::format::wire::KIND_PREFIX;
 use crate::function::Workflow;
 use crate::names;
-use crate::server::Server;
 
 /// A workflow function with the input `I` and the result `O`, for a [`Flow`](crate::names::Flow).
 ///
@@ -50,25 +41,7 @@ use crate::server::Server;
 /// ```
 #[must_use]
 pub struct Kind<I, O> {
-    function: Function,
-    signals: BTreeMap<String, Check>,
-    readers: Readers,
-    pub(crate) indexes: Indexes,
-    retry: Retry,
-    step_timeout: Duration,
-    concurrent_steps: usize,
-    blocking_steps: usize,
-    is_isolated: Option<bool>,
-    retention: Duration,
-    journal_limit: usize,
-    checks_replay: Option<bool>,
-    build: Option<String>,
-    early_signals: Duration,
-    admission: Admission,
-    schedules: BTreeMap<String, (Schedule, Result<Payload, Error>, Overlap)>,
-    /// It is declared by a constant.
-    pub(crate) is_strict: bool,
-    resources: Resources,
+    pub(crate) settings: Settings,
     types: PhantomData<fn(I) -> O>,
 }
 
@@ -83,38 +56,23 @@ where
         F: Future<Output = Result<O, Failure>> + Send + 'static,
     {
         let function = Arc::new(function);
-        Self {
-            function: Box::new(move |execution, input| {
-                let function = Arc::clone(&function);
-                Box::pin(
-                    Workflow::new(execution).run(input, move |workflow, input| function(workflow, input)),
-                )
-            }),
-            signals: BTreeMap::new(),
-            readers: Readers::default().with::<I>(),
-            indexes: Vec::new(),
-            retry: Retry::default(),
-            step_timeout: Duration::from_secs(60),
-            concurrent_steps: 10_000,
-            blocking_steps: 64,
-            is_isolated: None,
-            retention: Duration::from_secs(30 * 86_400),
-            journal_limit: 50_000,
-            checks_replay: None,
-            build: None,
-            early_signals: Duration::from_secs(86_400),
-            admission: Admission::default(),
-            schedules: BTreeMap::new(),
-            is_strict: false,
-            resources: Resources::default(),
-            types: PhantomData,
-        }
+        let function: Function = Box::new(move |execution, input| {
+            let function = Arc::clone(&function);
+            Box::pin(Workflow::new(execution).run(input, move |workflow, input| function(workflow, input)))
+        });
+        let input = InputType {
+            fits: Payload::check_exact::<I>,
+            canonical: |input, system| Payload::of(&input.decode_in::<I>(system)?),
+            replacing: Payload::replacing::<I>,
+            unknown_field: Payload::field_unknown_to::<I>,
+        };
+        Self { settings: Settings::new(function, input, Readers::default().with::<I>()), types: PhantomData }
     }
 
     /// Like [`accepting`](Self::accepting), for a name as text. Its values are not read back.
     #[deprecated(since = "0.1.5", note = "use `App::signal` or `accepting` with a `Signal`")]
     pub fn signal<T: DeserializeOwned>(mut self, name: &str) -> Self {
-        self.signals.insert(name.to_owned(), Check::of::<T>());
+        self.settings.signals.insert(name.to_owned(), Check::of::<T>());
         self
     }
 
@@ -122,7 +80,7 @@ where
     /// stored, and the wait that it does not fit sets it aside.
     pub fn accepting<T: Serialize + DeserializeOwned>(mut self, signal: names::Signal<T>) -> Self {
         let check = Check { fits: Payload::check_exact::<T>, unknown_field: Payload::field_unknown_to::<T> };
-        self.signals.insert(signal.name().to_owned(), check);
+        self.settings.signals.insert(signal.name().to_owned(), check);
         self.read_back::<T>()
     }
 
@@ -131,7 +89,7 @@ where
         mut self,
         index: names::ViewIndex<V, K>,
     ) -> Self {
-        index.add_to(&mut self.indexes);
+        index.add_to(&mut self.settings.indexes);
         self
     }
 
@@ -139,25 +97,25 @@ where
     ///
     /// The types of the input and of [accepted](Self::accepting) signals are read back anyway. Of the others, only `Serialize` is known.
     pub fn read_back<T: Serialize + DeserializeOwned>(mut self) -> Self {
-        self.readers = self.readers.with::<T>();
+        self.settings.readers = self.settings.readers.with::<T>();
         self
     }
 
     /// Gives the function values such as an HTTP client, which it gets from [`Workflow::resource`]. One that it already has is kept.
     pub fn resources(mut self, resources: &Resources) -> Self {
-        self.resources = self.resources.or(resources);
+        self.settings.resources = self.settings.resources.or(resources);
         self
     }
 
     /// The retry policy of operations that set none.
     pub fn retry(mut self, retry: Retry) -> Self {
-        self.retry = retry;
+        self.settings.retry = retry;
         self
     }
 
     /// How long an attempt of a step may take, unless the step sets its own time. Default one minute.
     pub fn step_timeout(mut self, timeout: Duration) -> Self {
-        self.step_timeout = timeout;
+        self.settings.step_timeout = timeout;
         self
     }
 
@@ -166,14 +124,14 @@ where
     ///
     /// The next 1,000 wait in order, before their timeout begins. Further runs leave memory, and try again after a growing delay.
     pub fn concurrent_steps(mut self, limit: usize) -> Self {
-        self.concurrent_steps = limit;
+        self.settings.concurrent_steps = limit;
         self
     }
 
     /// How many [blocking steps](Workflow::blocking_step) of this kind run at the same time on each node. Default 64. Further ones wait
     /// as for [`concurrent_steps`](Self::concurrent_steps).
     pub fn blocking_steps(mut self, limit: usize) -> Self {
-        self.blocking_steps = limit;
+        self.settings.blocking_steps = limit;
         self
     }
 
@@ -182,27 +140,27 @@ where
     /// That is the default for a declared kind. Without it, runs of very short steps are a little faster. A current-thread runtime, as
     /// in a simulation or with paused time, always runs them itself.
     pub fn isolate(mut self, is_isolated: bool) -> Self {
-        self.is_isolated = Some(is_isolated);
+        self.settings.is_isolated = Some(is_isolated);
         self
     }
 
     /// How long a run is kept after its end. Then its key can be started again. Default 30 days. A change applies to runs that end later.
     pub fn retention(mut self, time: Duration) -> Self {
-        self.retention = time;
+        self.settings.retention = time;
         self
     }
 
     /// How many entries a journal may have, with 2 KiB for each on average and 4 MiB in any case. A run beyond that is paused.
     /// Unread signals do not count. Default 50,000. A long loop [restarts](Workflow::restart) instead.
     pub fn journal_limit(mut self, entries: usize) -> Self {
-        self.journal_limit = entries;
+        self.settings.journal_limit = entries;
         self
     }
 
     /// Whether to replay each run after each of its first 200 operations, and to panic if it then behaves otherwise. The panic
     /// fails a simulation, and pauses the run elsewhere. By default that is done only in a simulation.
     pub fn check_replay(mut self, checks: bool) -> Self {
-        self.checks_replay = Some(checks);
+        self.settings.checks_replay = Some(checks);
         self
     }
 
@@ -213,13 +171,13 @@ where
     pub fn build_id(mut self, id: &str) -> Self {
         let hash =
             || format!("{}…{:08x}", shortened(id, 28), xxhash_rust::xxh3::xxh3_64(id.as_bytes()) >> 32);
-        self.build = Some(if id.len() <= BUILD_BYTES_MAX { id.to_owned() } else { hash() });
+        self.settings.build = Some(if id.len() <= BUILD_BYTES_MAX { id.to_owned() } else { hash() });
         self
     }
 
     /// How long a signal from a handler or another run waits for the start of its run. Then it is dropped and reported. Default a day.
     pub fn early_signals(mut self, time: Duration) -> Self {
-        self.early_signals = time;
+        self.settings.early_signals = time;
         self
     }
 
@@ -228,19 +186,19 @@ where
     ///
     /// Its steps and its children need no further permit of the same queue, so they cannot wait for their own run.
     pub fn queue(mut self, queue: names::Queue) -> Self {
-        self.admission.queue = Some(queue.name());
+        self.settings.admission.queue = Some(queue.name());
         self
     }
 
     /// The [tenant](crate::Operation::tenant) of a run in its [queue](Self::queue).
     pub fn tenant(mut self, tenant: impl Fn(&I) -> String + Send + Sync + 'static) -> Self {
-        self.admission.tenant = Some(of_input(tenant));
+        self.settings.admission.tenant = Some(of_input(tenant));
         self
     }
 
     /// The [priority](crate::Operation::priority) of a run in its [queue](Self::queue).
     pub fn priority(mut self, priority: impl Fn(&I) -> i32 + Send + Sync + 'static) -> Self {
-        self.admission.priority = Some(of_input(priority));
+        self.settings.admission.priority = Some(of_input(priority));
         self
     }
 
@@ -251,62 +209,10 @@ where
     ///
     /// It follows the declaration that most of the running members have, and starts no run while most of them lack it.
     pub fn schedule(mut self, key: &str, schedule: Schedule, input: &I, overlap: Overlap) -> Self {
-        self.schedules
-            .insert(key.to_owned(), (schedule, self.readers.encode(input, Form::Readable), overlap));
+        self.settings
+            .schedules
+            .insert(key.to_owned(), (schedule, self.settings.readers.encode(input, Form::Readable), overlap));
         self
-    }
-
-    pub(crate) fn define(self, store: &Caller, name: &str) -> Result<Definition, SpawnError> {
-        let system = store.system();
-        let process = Process::new_id(system);
-        let mut schedules = BTreeMap::new();
-        let runs = store.kind::<Server>(&[KIND_PREFIX, name].concat());
-        for (key, (schedule, input, overlap)) in self.schedules {
-            let input =
-                runs.key(&key).key().map_or_else(|| Err(Error::invalid("its key is malformed")), |_| input);
-            let invalid =
-                |error: Error| SpawnError::Schedule { key: shortened(&key, 255), reason: error.to_string() };
-            let input = input.map_err(invalid)?;
-            schedules.insert(key, (schedule, input, overlap));
-        }
-        let is_isolated = self.is_isolated.unwrap_or(self.is_strict) && can_isolate();
-        Ok(Definition {
-            name: name.to_owned(),
-            function: self.function,
-            statistics: system.statistics().subject("workflow", name),
-            input: InputType {
-                fits: Payload::check_exact::<I>,
-                canonical: |input, system| Payload::of(&input.decode_in::<I>(system)?),
-                replacing: Payload::replacing::<I>,
-                unknown_field: Payload::field_unknown_to::<I>,
-            },
-            signals: self.signals,
-            readers: self.readers,
-            indexes: self.indexes,
-            retry: self.retry,
-            step_timeout: self.step_timeout,
-            steps: Slots::new(self.concurrent_steps),
-            blocking_steps: Slots::new(self.blocking_steps),
-            isolated: is_isolated.then(|| isolated(|| Tasks::new("the workflow layer", system.panics()))),
-            retention: self.retention,
-            journal_limit: self.journal_limit,
-            checks_replay: self.checks_replay.unwrap_or_else(host::has_simulated_clock),
-            resources: self.resources,
-            store: store.clone(),
-            process,
-            build: self
-                .build
-                .or_else(durable::build_of_program)
-                .unwrap_or_else(|| format!("{:012x}", process % (1 << 48))),
-            is_strict: self.is_strict,
-            early_signals: self.early_signals,
-            admission: self.admission,
-            schedules,
-            records: Arc::new(Records::new(store.system().tasks("the workflow layer"))),
-            busy_keys: BusyKeys::new(),
-            wave: Wave::default(),
-            logged: Mutex::default(),
-        })
     }
 }
 
@@ -319,7 +225,7 @@ fn of_input<I: DeserializeOwned, T>(read: impl Fn(&I) -> T + Send + Sync + 'stat
 
 impl<I, O> fmt::Debug for Kind<I, O> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Kind").field("retry", &self.retry).finish_non_exhaustive()
+        formatter.debug_struct("Kind").field("retry", &self.settings.retry).finish_non_exhaustive()
     }
 }
 

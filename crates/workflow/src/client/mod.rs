@@ -7,6 +7,7 @@ mod operating;
 mod pages;
 pub(crate) mod queue;
 pub(crate) mod selection;
+mod settings;
 pub mod testing;
 pub(crate) mod updates;
 pub(crate) mod views;
@@ -38,7 +39,6 @@ use crate::format::payload::{Payload, Recorded};
 use crate::format::summary::{Status, Summary};
 use crate::format::wire::{Await, CheckFields, Control, Describe, KIND_PREFIX, Signal, Start};
 use crate::names;
-use crate::queue::{QUEUE_PREFIX, Retired};
 use crate::server::{self, Server};
 
 /// The runs of one kind, with the input `I` and the result `O`. Cloning is cheap.
@@ -62,18 +62,13 @@ impl<I, O> Workflows<I, O> {
     ///
     /// [`SpawnError`]. A name has at most 55 bytes.
     #[deprecated(since = "0.1.5", note = "its runs are lenient: use `App::workflow` or `Flow::declare`")]
-    #[expect(deprecated, reason = "it is deprecated too")]
     pub fn spawn(store: &Store, name: &str, kind: Kind<I, O>) -> Result<Self, SpawnError>
     where
         I: Serialize + DeserializeOwned + 'static,
         O: Serialize + 'static,
     {
-        let workflows = Self::new(store, name);
-        let definition = Arc::new(kind.define(store, name)?);
-        store.stand_in(QUEUE_PREFIX, Retired::kind(Caller::clone(store)));
-        store.spawn(&[KIND_PREFIX, name].concat(), server::kind(Arc::clone(&definition)))?;
-        server::start_keeper(&definition);
-        Ok(workflows)
+        kind.settings.spawn(store, name)?;
+        Ok(Self::new(store, name))
     }
 
     /// The runs of a kind that the members have declared, from a node or a client. The types are checked for each value.

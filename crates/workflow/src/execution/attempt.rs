@@ -52,7 +52,18 @@ struct Attempts<'e, 'w> {
 type Attempted = Result<Recorded, Report>;
 
 /// The life of an operation that has attempts. `timeout` is that of one attempt.
-pub(crate) async fn attempt(
+///
+/// The box keeps its code out of the crate that awaits it.
+pub(crate) fn attempt<'a>(
+    execution: &'a Arc<Execution>,
+    begin: Begin,
+    settings: (Options, Duration),
+    work: (Work<'a>, Option<Arc<dyn Mail>>),
+) -> BoxFuture<'a, Recorded> {
+    Box::pin(attempt_until_done(execution, begin, settings, work))
+}
+
+async fn attempt_until_done(
     execution: &Arc<Execution>,
     begin: Begin,
     (options, timeout): (Options, Duration),

@@ -101,13 +101,13 @@ impl Workflow {
         Operation::new(&self.execution.polls, Box::new(start))
     }
 
-    async fn perform_task(
-        &self,
+    async fn perform_task<'a>(
+        &'a self,
         begin: Begin,
         queue: String,
         mut options: Options,
         input: Result<Payload, Error>,
-        mocked: Option<Work<'_>>,
+        mocked: Option<Work<'a>>,
     ) -> Recorded {
         let execution = &*self.execution;
         if !std::mem::replace(&mut options.place.queue, queue).is_empty() {
@@ -123,7 +123,7 @@ impl Workflow {
         if let Some(work) = mocked.filter(|_| input.is_ok()) {
             // Only a worker gets a ticket of that queue.
             options.place.queue.clear();
-            return Box::pin(attempt(&self.execution, begin, (options, timeout), (work, None))).await;
+            return attempt(&self.execution, begin, (options, timeout), (work, None)).await;
         }
         let act = |id: &Id, pending: Pending| {
             let report = match input.clone() {

@@ -68,13 +68,8 @@ impl Workflow {
         let execution = &*self.execution;
         let (store, run) = (&execution.definition.store, execution.definition.run::<Server>(&execution.key));
         let messages = store.atomically(Arc::clone(&calls)).concluded_by(&run, 0).messages();
-        let as_json = |message: &Tagged| {
-            let request =
-                message.is::<JsonRequest>().then(|| store.system().decode::<JsonRequest>(&message.body))?;
-            serde_json::from_str(&request.ok()?.text).ok()
-        };
         let target = messages.as_ref().ok().map(|messages| {
-            Target::calls(messages.iter().map(|(key, message)| (key.as_str(), message)), as_json)
+            self.target_of_calls(&mut messages.iter().map(|(key, message)| (key.as_str(), message)))
         });
         let invalid = messages.err().map(Failure::permanent);
         let mail = mail.filter(|_| invalid.is_none());
@@ -116,6 +111,16 @@ impl Workflow {
             move |timeout| (work(timeout), mail),
             convert,
         )
+    }
+
+    /// What a transaction acts on, from its keys with their messages.
+    fn target_of_calls<'a>(&self, messages: &mut dyn Iterator<Item = (&'a str, &'a Tagged)>) -> Target {
+        let system = self.execution.definition.store.system();
+        let as_json = |message: &Tagged| {
+            let request = message.is::<JsonRequest>().then(|| system.decode::<JsonRequest>(&message.body))?;
+            serde_json::from_str(&request.ok()?.text).ok()
+        };
+        Target::calls(messages, as_json)
     }
 
     /// An operation that has only one thing to report.

@@ -2,7 +2,6 @@
 //!
 //! A [trial](refusals) with a stand-in, which no string accepts, shows whether a string comes first.
 
-use std::any::type_name;
 use std::collections::BTreeSet;
 
 use cbor4ii::core::types::Bytes;
@@ -14,6 +13,7 @@ use super::untagged::Occurrence;
 use crate::cbor::numbers::is_long_decimal;
 use crate::cbor::refusals::{self, BINARY};
 use crate::cbor::{Error, marks};
+use crate::erased::{Attempt, Target};
 
 /// What the buffer gets in place of the stored items.
 #[derive(Clone, Default)]
@@ -38,28 +38,31 @@ enum ForText {
     Nonsense,
 }
 
-type Read<'de, T> = (Result<T, Error>, Decoder<'de>);
-
-/// Repeats the `first` reading of a value if it has given bytes to a string, and fails if a string has taken a marked text.
+/// Repeats the reading of `cbor` if `decoder` has given bytes to a string, and fails if a string has taken a marked text.
 #[cold]
-pub(super) fn settle<'de, T>(
-    first: T,
+pub(super) fn settle<'de>(
     decoder: &mut Decoder<'de>,
-    attempt: &dyn Fn(StandIns) -> Read<'de, T>,
-) -> Result<T, Error> {
-    let mut value = Ok(first);
-    let trial = |stand_ins| refusals::watch(|| attempt(stand_ins).0.is_ok());
+    cbor: &'de [u8],
+    target: &mut dyn Target,
+) -> Result<(), Error> {
+    let (form, type_name) = (decoder.ignored.form, target.target_type());
+    let trial = |target: &mut dyn Target, stand_ins| {
+        let mut decoder = Decoder { stand_ins, ..Decoder::new(cbor) };
+        refusals::watch(|| decoder.whole(form, target, Attempt::Trial).is_ok())
+    };
     let mut bytes = ForBytes::Themselves;
     if decoder.has_bytes_like_text {
-        let (fits, refusals) = trial(StandIns { bytes: ForBytes::Spoiled, text: None });
+        let (fits, refusals) = trial(target, StandIns { bytes: ForBytes::Spoiled, text: None });
         if fits && !refusals.by_strings.is_empty() {
             bytes = ForBytes::Lists(refusals.by_strings);
-            (value, *decoder) = attempt(StandIns { bytes: bytes.clone(), text: None });
+            *decoder = decoder.again(cbor, StandIns { bytes: bytes.clone(), text: None });
+            decoder.whole(form, target, Attempt::Kept).map_err(|_| Error::other_variant(type_name))?;
         }
     }
     let is_taken = |text: &String| {
-        let with = |stand_in: Option<ForText>| {
-            trial(StandIns { bytes: bytes.clone(), text: stand_in.map(|stand_in| (text.clone(), stand_in)) })
+        let mut with = |stand_in: Option<ForText>| {
+            let text = stand_in.map(|stand_in| (text.clone(), stand_in));
+            trial(target, StandIns { bytes: bytes.clone(), text })
         };
         let (fits, refusals) = with(Some(ForText::Binary));
         if !refusals.by_strings.contains(BINARY) || !(fits || refusals.has_later_variant) {
@@ -69,10 +72,8 @@ pub(super) fn settle<'de, T>(
         let (fits, refusals) = with(Some(ForText::Nonsense));
         fits && refusals.count == with(None).1.count
     };
-    match value {
-        Ok(value) if !decoder.ignored.marked.iter().take(MARKED_MAX).any(is_taken) => Ok(value),
-        _ => Err(Error::other_variant(type_name::<T>())),
-    }
+    let is_misread = decoder.ignored.marked.iter().take(MARKED_MAX).any(is_taken);
+    if is_misread { Err(Error::other_variant(type_name)) } else { Ok(()) }
 }
 
 impl<'de> Decoder<'de> {

@@ -1,5 +1,7 @@
 //! The parts of lists, maps, structs and variants.
 
+use std::any::type_name;
+
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, DeserializeSeed, Deserializer, Visitor};
 
@@ -67,6 +69,32 @@ impl<'a, 'de> Entries<'a, 'de> {
         if self.has_next() { Err(Error::new("the value has more elements than its type")) } else { Ok(()) }
     }
 
+    #[inline]
+    fn child<T: DeserializeSeed<'de>>(&mut self, step: Step<'_>, seed: T) -> Result<T::Value, Error> {
+        self.decoder.enter_child(step, type_name::<T::Value>(), const { size_of::<T::Value>() })?;
+        let value = seed.deserialize(&mut *self.decoder);
+        self.decoder.leave_child();
+        value
+    }
+
+    /// Begins the key of a map, whose type has this name. Returns the bytes from there on, if it is a text.
+    #[inline]
+    fn enter_key(&mut self, type_name: &'static str, bytes: usize) -> Result<Option<&'de [u8]>, Error> {
+        self.decoder.enter_child(Step::Key, type_name, bytes)?;
+        self.decoder.is_in_key = self.decoder.major() == Some(TEXT);
+        Ok(self.decoder.is_in_key.then_some(self.decoder.rest))
+    }
+
+    #[inline]
+    fn end_key(&mut self, before: Option<&[u8]>) {
+        let Decoder { ignored, rest, is_in_key, .. } = &mut *self.decoder;
+        *is_in_key = false;
+        if let Some(before) = before {
+            ignored.map_keys.reserve(before.len().min(KEYS_CAPACITY));
+            ignored.map_keys.extend_from_slice(&before[..before.len() - rest.len()]);
+        }
+    }
+
     fn name(&mut self, struct_name: &str, fields: &'static [&'static str]) -> Result<&'de str, Error> {
         let name: &str = self.decoder.item("the name of a field")?;
         let position = fields.iter().position(|field| *field == name);
@@ -99,13 +127,11 @@ impl<'de> de::SeqAccess<'de> for Entries<'_, 'de> {
 
     #[inline]
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
-        if self.has_next() {
-            let step = Step::Position(self.position);
-            self.position += 1;
-            self.decoder.child(step, |decoder| seed.deserialize(decoder)).map(Some)
-        } else {
-            Ok(None)
+        if !self.has_next() {
+            return Ok(None);
         }
+        self.position += 1;
+        Ok(Some(self.child(Step::Position(self.position - 1), seed)?))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -117,31 +143,26 @@ impl<'de> de::MapAccess<'de> for Entries<'_, 'de> {
     type Error = Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
-        match (self.has_next(), self.of_struct) {
-            (false, _) => Ok(None),
-            (true, Some((name, fields))) => {
-                seed.deserialize(BorrowedStrDeserializer::new(self.name(name, fields)?)).map(Some)
-            }
-            (true, None) => self.decoder.child(Step::Key, |decoder| {
-                let (is_text, before) = (decoder.major() == Some(TEXT), decoder.rest);
-                decoder.is_in_key = is_text;
-                decoder.begin::<K::Value>();
-                let key = seed.deserialize(&mut *decoder)?;
-                decoder.is_in_key = false;
-                if is_text {
-                    decoder.ignored.map_keys.reserve(before.len().min(KEYS_CAPACITY));
-                    decoder.ignored.map_keys.extend_from_slice(&before[..before.len() - decoder.rest.len()]);
-                }
-                Ok(Some(key))
-            }),
+        if !self.has_next() {
+            return Ok(None);
         }
+        if let Some((name, fields)) = self.of_struct {
+            let name = BorrowedStrDeserializer::new(self.name(name, fields)?);
+            return Ok(Some(seed.deserialize(name)?));
+        }
+        let before = self.enter_key(type_name::<K::Value>(), const { size_of::<Option<K::Value>>() })?;
+        let key = seed.deserialize(&mut *self.decoder);
+        self.decoder.leave_child();
+        let key = key?;
+        self.end_key(before);
+        Ok(Some(key))
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        let field = self.field;
-        self.decoder
-            .child(Step::Name(field.unwrap_or_default()), |decoder| seed.deserialize(decoder))
-            .map_err(|error| field.into_iter().fold(error, Error::within))
+        match (self.child(Step::Name(self.field.unwrap_or_default()), seed), self.field) {
+            (Err(error), Some(field)) => Err(error.within(field)),
+            (value, _) => value,
+        }
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -181,8 +202,12 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
-        self.decoder.begin::<T::Value>();
-        self.contents(true)?.inner(|decoder| seed.deserialize(decoder))
+        self.decoder.begin(type_name::<T::Value>());
+        let decoder = self.contents(true)?;
+        decoder.depth.enter()?;
+        let value = seed.deserialize(&mut *decoder);
+        decoder.depth.leave();
+        value
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {

@@ -1,22 +1,24 @@
 //! The position in a value, what was noticed up to it, and the items of CBOR.
 
-use std::any::type_name;
+use std::alloc::Layout;
 use std::cell::Cell;
 use std::convert::Infallible;
 
 use cbor4ii::core::dec::{self, Decode, Reference};
 use cbor4ii::core::types::{Array, Map};
+use serde::de;
 
 use super::Expected;
 use super::buffered::StandIns;
 use super::compound::Entries;
 use super::untagged::Occurrence;
-use crate::assumptions::is_buffer;
-use crate::cbor::numbers::Number;
-use crate::cbor::outline::{Outline, Step};
+use crate::assumptions::{is_buffer, reads_adjacent_tag, reads_decimal};
+use crate::cbor::numbers::{Number, is_long_decimal};
+use crate::cbor::outline::{Outline, Reading, Step};
 use crate::cbor::{Depth, Error, Form, Ignored, refusals};
+use crate::erased::{Attempt, Target};
 
-pub(super) struct Decoder<'de> {
+pub(crate) struct Decoder<'de> {
     pub(super) rest: &'de [u8],
     pub(super) depth: Depth,
     pub(super) untyped_levels: usize,
@@ -40,8 +42,6 @@ pub(super) struct Decoder<'de> {
     /// The items in serde's buffer that some reader would round, each by the bytes from its start to the end. `None` if nobody asks.
     pub(super) suspects: Option<Vec<usize>>,
 }
-
-pub(super) type ReadValue<T> = fn(&mut Decoder<'_>) -> Result<T, Error>;
 
 impl<'de> dec::Read<'de> for Decoder<'de> {
     type Error = Infallible;
@@ -86,20 +86,36 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Reads all that is left as one value.
-    pub(super) fn whole<T>(&mut self, form: Form, deserialize: ReadValue<T>) -> Result<T, Error> {
-        let errors = refusals::total();
-        self.ignored.form = form;
-        self.begin::<T>();
-        let value = deserialize(self)?;
-        self.ignored.has_recovered = refusals::total() != errors;
-        self.end().map(|()| value)
+    /// A decoder for another attempt, which notes the same things.
+    pub(super) fn again(&self, cbor: &'de [u8], stand_ins: StandIns) -> Self {
+        Self {
+            has_hash_order: self.has_hash_order.map(|_| false),
+            outline: self.outline.as_ref().map(|_| Box::new(Outline::new())),
+            suspects: self.suspects.as_ref().map(|_| Vec::new()),
+            stand_ins,
+            ..Self::new(cbor)
+        }
     }
 
-    /// The next item is read as a `T`.
+    /// Reads all that is left as one value.
+    pub(super) fn whole(
+        &mut self,
+        form: Form,
+        target: &mut dyn Target,
+        attempt: Attempt,
+    ) -> Result<(), Error> {
+        let errors = refusals::total();
+        self.ignored.form = form;
+        self.begin(target.target_type());
+        target.read_cbor(self, attempt)?;
+        self.ignored.has_recovered = refusals::total() != errors;
+        self.end()
+    }
+
+    /// The next item is read as the type with this name.
     #[inline]
-    pub(super) fn begin<T>(&mut self) {
-        self.holder = (!is_buffer::<T>()).then(type_name::<T>);
+    pub(super) fn begin(&mut self, type_name: &'static str) {
+        self.holder = (!is_buffer(type_name)).then_some(type_name);
     }
 
     fn end(&mut self) -> Result<(), Error> {
@@ -145,14 +161,7 @@ impl<'de> Decoder<'de> {
         self.rest.first().map(|head| head >> 5)
     }
 
-    #[inline]
-    pub(super) fn inner<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
-        self.depth.enter()?;
-        let value = read(self);
-        self.depth.leave();
-        value
-    }
-
+    /// Call it only from functions that are not generic, because each closure is compiled with three functions.
     #[inline]
     pub(super) fn note(&mut self, note: impl FnOnce(&mut Outline)) {
         // Only a rare reading has an outline. Its code must not keep the decoder from being inlined.
@@ -166,20 +175,65 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Like [`inner`](Self::inner), for a part that has its own place in the outline.
     #[inline]
-    pub(super) fn child<T>(
+    pub(super) fn note_reading(&mut self, reading: Reading) {
+        self.note(|outline| outline.read_as(reading));
+    }
+
+    #[inline]
+    pub(super) fn note_struct(&mut self, reading: Reading, fields: &[&'static str], layout: Option<Layout>) {
+        self.note(|outline| outline.read_struct(reading, fields, layout));
+    }
+
+    #[inline]
+    pub(super) fn note_variant(&mut self, name: &str, visitor: &str) {
+        self.note(|outline| {
+            if reads_adjacent_tag(visitor) {
+                outline.untype_parent();
+            }
+            outline.read_as(Reading::Enum);
+            outline.enter(Step::Name(name), 0);
+        });
+    }
+
+    /// Begins a part that has its own place in the outline. Its type has this name and size.
+    #[inline]
+    pub(super) fn enter_child(
         &mut self,
         step: Step<'_>,
-        read: impl FnOnce(&mut Self) -> Result<T, Error>,
-    ) -> Result<T, Error> {
+        type_name: &'static str,
+        bytes: usize,
+    ) -> Result<(), Error> {
         self.depth.enter()?;
-        self.begin::<T>();
-        self.note(|outline| outline.enter(step, size_of::<T>()));
-        let value = read(self);
+        self.begin(type_name);
+        self.note(|outline| outline.enter(step, bytes));
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn leave_child(&mut self) {
         self.note(Outline::leave);
         self.depth.leave();
-        value
+    }
+
+    /// The entries of a list or a map, for a visitor that makes a `collection` of them.
+    #[inline]
+    pub(super) fn collection<'a>(
+        &'a mut self,
+        major: u8,
+        visitor: &dyn de::Expected,
+        collection: &str,
+    ) -> Result<Entries<'a, 'de>, Error> {
+        let mut entries = self.entries(major, None).inspect_err(|_| refusals::note_reader(visitor))?;
+        entries.note_order(collection);
+        Ok(entries)
+    }
+
+    /// A text for a visitor, whose type has the name `reader`.
+    #[inline]
+    pub(super) fn text(&mut self, visitor: &dyn de::Expected, reader: &str) -> Result<&'de str, Error> {
+        let text = self.item("`&str`").inspect_err(|_| refusals::note_reader(visitor))?;
+        if reads_decimal(reader) && is_long_decimal(text) { Err(rounded()) } else { Ok(text) }
     }
 
     /// `of_struct` has the name and the fields of a struct.
@@ -216,6 +270,10 @@ impl<'de> Decoder<'de> {
 #[cold]
 pub(super) fn mismatch(expected: &str) -> Error {
     Error::new(format_args!("the value does not fit {expected}"))
+}
+
+pub(super) fn rounded() -> Error {
+    mismatch("a `Decimal`, and would be rounded")
 }
 
 /// The major types, and the first bytes of other items.

@@ -10,12 +10,11 @@ use serde::de::{Deserialize, Deserializer, Visitor};
 use super::compound::Variant;
 use super::decoder::{
     BIG_NEGATIVE, BIG_UNSIGNED, BYTES, Decoder, F32, F64, LIST, MAP, MAP_OF_ONE, NEGATIVE, TEXT, UNSIGNED,
-    mismatch,
+    mismatch, rounded,
 };
-use crate::assumptions::{RAW_JSON, is_buffer, reads_adjacent_tag, reads_decimal};
-use crate::cbor::numbers::is_long_decimal;
-use crate::cbor::outline::{Outline, Reading, Step};
-use crate::cbor::{Error, Form, NULL, SOME, marks, refusals};
+use crate::assumptions::{RAW_JSON, is_buffer, reads_decimal};
+use crate::cbor::outline::{Outline, Reading};
+use crate::cbor::{Error, Form, NULL, SOME, marks};
 
 macro_rules! items {
     ($($method:ident($type:ty) => $visit:ident;)*) => {
@@ -53,10 +52,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     #[inline]
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let text = self.item("`&str`").inspect_err(|_| refusals::note_reader(&visitor))?;
-        if reads_decimal::<V>() && is_long_decimal(text) {
-            return Err(rounded());
-        }
+        let text = self.text(&visitor, type_name::<V>())?;
         visitor.visit_borrowed_str(text)
     }
 
@@ -74,7 +70,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
-        self.note(|outline| outline.read_as(Reading::Tuple));
+        self.note_reading(Reading::Tuple);
         self.deserialize_seq(visitor)
     }
 
@@ -85,7 +81,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         self.ignored.lacks_fields |= Array::len(&mut Decoder::new(self.rest)).ok() != Some(Some(length));
-        self.note(|outline| outline.read_struct(Reading::Tuple, &[], Some(Layout::new::<V::Value>())));
+        self.note_struct(Reading::Tuple, &[], Some(const { Layout::new::<V::Value>() }));
         self.deserialize_seq(visitor)
     }
 
@@ -95,18 +91,19 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
             return Err(Error::new("the value is nested too deeply to be read without its type"));
         }
         (self.ignored.is_partial, self.untyped_levels) = (true, self.untyped_levels + 1);
-        self.note(|outline| outline.read_as(Reading::Untyped));
-        let value = if is_buffer::<V::Value>() { self.buffer(visitor) } else { self.untyped(visitor) };
+        self.note_reading(Reading::Untyped);
+        let value =
+            if is_buffer(type_name::<V::Value>()) { self.buffer(visitor) } else { self.untyped(visitor) };
         self.untyped_levels -= 1;
         value
     }
 
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_f32(self.number()?.to_f32().ok_or_else(|| mismatch("`f32`"))?)
+        visitor.visit_f32(self.float()?)
     }
 
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_f64(self.number()?.to_f64().ok_or_else(|| mismatch("a float"))?)
+        visitor.visit_f64(self.double()?)
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -123,8 +120,13 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         }
         let holds_none = self.skip(SOME) && self.rest.starts_with(&[NULL]);
         self.ignored.may_differ |= holds_none;
-        let value = self.inner(|decoder| visitor.visit_some(decoder));
-        value.map_err(|error| if holds_none { lacks_option(type_name::<V::Value>()) } else { error })
+        self.depth.enter()?;
+        let value = visitor.visit_some(&mut *self);
+        self.depth.leave();
+        match value {
+            Err(_) if holds_none => Err(lacks_option(type_name::<V::Value>())),
+            value => value,
+        }
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -139,21 +141,24 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         if name == RAW_JSON {
             return self.raw_json(visitor);
         }
-        self.inner(|decoder| visitor.visit_newtype_struct(decoder))
+        self.depth.enter()?;
+        let value = visitor.visit_newtype_struct(&mut *self);
+        self.depth.leave();
+        value
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let mut entries = self.entries(LIST, None).inspect_err(|_| refusals::note_reader(&visitor))?;
-        entries.note_order(type_name::<V::Value>());
+        let mut entries = self.collection(LIST, &visitor, type_name::<V::Value>())?;
         let value = visitor.visit_seq(&mut entries)?;
-        entries.end().map(|()| value)
+        entries.end()?;
+        Ok(value)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let mut entries = self.entries(MAP, None).inspect_err(|_| refusals::note_reader(&visitor))?;
-        entries.note_order(type_name::<V::Value>());
+        let mut entries = self.collection(MAP, &visitor, type_name::<V::Value>())?;
         let value = visitor.visit_map(&mut entries)?;
-        entries.end().map(|()| value)
+        entries.end()?;
+        Ok(value)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -163,12 +168,12 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         // A variant has no name, and the size of its enum.
-        self.note(|outline| {
-            outline.read_struct(Reading::Struct, fields, (!name.is_empty()).then(Layout::new::<V::Value>));
-        });
+        let layout = if name.is_empty() { None } else { Some(const { Layout::new::<V::Value>() }) };
+        self.note_struct(Reading::Struct, fields, layout);
         let mut entries = self.entries(MAP, Some((name, fields)))?;
         let value = visitor.visit_map(&mut entries)?;
-        entries.end().map(|()| value)
+        entries.end()?;
+        Ok(value)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -179,13 +184,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     ) -> Result<V::Value, Error> {
         let has_contents = self.skip(&[MAP_OF_ONE]);
         let name = self.item("an enum")?;
-        self.note(|outline| {
-            if reads_adjacent_tag::<V>() {
-                outline.untype_parent();
-            }
-            outline.read_as(Reading::Enum);
-            outline.enter(Step::Name(name), 0);
-        });
+        self.note_variant(name, type_name::<V>());
         let value = visitor.visit_enum(Variant { name, decoder: &mut *self, has_contents });
         self.note(Outline::leave);
         value
@@ -203,6 +202,16 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 }
 
 impl<'de> Decoder<'de> {
+    #[inline]
+    fn float(&mut self) -> Result<f32, Error> {
+        self.number()?.to_f32().ok_or_else(|| mismatch("`f32`"))
+    }
+
+    #[inline]
+    fn double(&mut self) -> Result<f64, Error> {
+        self.number()?.to_f64().ok_or_else(|| mismatch("a float"))
+    }
+
     /// serde_json's `RawValue` writes itself as a struct with its text, and a tool gives the value itself.
     fn raw_json<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
         #[cfg(feature = "json")]
@@ -236,7 +245,7 @@ impl<'de> Decoder<'de> {
             (Some(MAP), _) => self.deserialize_map(visitor),
             _ if self.rest.starts_with(SOME) => self.deserialize_option(visitor),
             (_, Some(NULL)) => self.deserialize_unit(visitor),
-            (_, Some(F32 | F64)) if reads_decimal::<V>() => {
+            (_, Some(F32 | F64)) if reads_decimal(type_name::<V>()) => {
                 visitor.visit_f64(self.number()?.for_decimal().ok_or_else(rounded)?)
             }
             (_, Some(F32)) => self.deserialize_f32(visitor),
@@ -244,10 +253,6 @@ impl<'de> Decoder<'de> {
             _ => self.deserialize_bool(visitor),
         }
     }
-}
-
-fn rounded() -> Error {
-    mismatch("a `Decimal`, and would be rounded")
 }
 
 #[cold]

@@ -1,0 +1,145 @@
+//! What a [`Kind`](super::kind::Kind) has without its types, and how a node begins to execute its runs.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use durable::{Caller, Schedule, Service, SpawnError, Store};
+use genserver::Resources;
+use netkernel::host::{self, Tasks};
+
+use crate::execution::busy_keys::BusyKeys;
+use crate::execution::definition::{Admission, Check, Definition, Function, Indexes, InputType};
+use crate::execution::handover::Records;
+use crate::execution::retry::Retry;
+use crate::execution::runtime::{can_isolate, isolated};
+use crate::execution::slots::Slots;
+use crate::execution::wave::Wave;
+use crate::format::deaths::Process;
+use crate::format::error::Error;
+use crate::format::failure::shortened;
+use crate::format::payload::Payload;
+use crate::format::readers::Readers;
+use crate::format::timetable::Overlap;
+use crate::format::wire::KIND_PREFIX;
+use crate::queue::{QUEUE_PREFIX, Retired};
+use crate::server::{self, Server};
+
+pub(crate) struct Settings {
+    input: InputType,
+    function: Function,
+    pub(super) signals: BTreeMap<String, Check>,
+    pub(super) readers: Readers,
+    pub(crate) indexes: Indexes,
+    pub(super) retry: Retry,
+    pub(super) step_timeout: Duration,
+    pub(super) concurrent_steps: usize,
+    pub(super) blocking_steps: usize,
+    pub(super) is_isolated: Option<bool>,
+    pub(super) retention: Duration,
+    pub(super) journal_limit: usize,
+    pub(super) checks_replay: Option<bool>,
+    pub(super) build: Option<String>,
+    pub(super) early_signals: Duration,
+    pub(super) admission: Admission,
+    pub(super) schedules: BTreeMap<String, (Schedule, Result<Payload, Error>, Overlap)>,
+    /// It is declared by a constant.
+    is_strict: bool,
+    pub(super) resources: Resources,
+}
+
+impl Settings {
+    pub(super) fn new(function: Function, input: InputType, readers: Readers) -> Self {
+        Self {
+            function,
+            input,
+            signals: BTreeMap::new(),
+            readers,
+            indexes: Vec::new(),
+            retry: Retry::default(),
+            step_timeout: Duration::from_secs(60),
+            concurrent_steps: 10_000,
+            blocking_steps: 64,
+            is_isolated: None,
+            retention: Duration::from_secs(30 * 86_400),
+            journal_limit: 50_000,
+            checks_replay: None,
+            build: None,
+            early_signals: Duration::from_secs(86_400),
+            admission: Admission::default(),
+            schedules: BTreeMap::new(),
+            is_strict: false,
+            resources: Resources::default(),
+        }
+    }
+
+    /// Lets a node execute strict runs under this name.
+    #[expect(deprecated, reason = "the engine decides which of its turns commit")]
+    pub(crate) fn declare(mut self, node: &Service, name: &str) -> Result<(), SpawnError> {
+        self.is_strict = true;
+        let store = node.caller();
+        let definition = Arc::new(self.define(&store, name)?);
+        node.stand_in(QUEUE_PREFIX, Retired::kind(store));
+        node.declare(&[KIND_PREFIX, name].concat(), server::kind(Arc::clone(&definition)))?;
+        server::start_keeper(&definition);
+        Ok(())
+    }
+
+    /// The same for lenient runs.
+    #[expect(deprecated, reason = "only a deprecated function calls it")]
+    pub(super) fn spawn(self, store: &Store, name: &str) -> Result<(), SpawnError> {
+        let definition = Arc::new(self.define(store, name)?);
+        store.stand_in(QUEUE_PREFIX, Retired::kind(Caller::clone(store)));
+        store.spawn(&[KIND_PREFIX, name].concat(), server::kind(Arc::clone(&definition)))?;
+        server::start_keeper(&definition);
+        Ok(())
+    }
+
+    pub(crate) fn define(self, store: &Caller, name: &str) -> Result<Definition, SpawnError> {
+        let system = store.system();
+        let process = Process::new_id(system);
+        let mut schedules = BTreeMap::new();
+        let runs = store.kind::<Server>(&[KIND_PREFIX, name].concat());
+        for (key, (schedule, input, overlap)) in self.schedules {
+            let input =
+                runs.key(&key).key().map_or_else(|| Err(Error::invalid("its key is malformed")), |_| input);
+            let invalid =
+                |error: Error| SpawnError::Schedule { key: shortened(&key, 255), reason: error.to_string() };
+            let input = input.map_err(invalid)?;
+            schedules.insert(key, (schedule, input, overlap));
+        }
+        let is_isolated = self.is_isolated.unwrap_or(self.is_strict) && can_isolate();
+        Ok(Definition {
+            name: name.to_owned(),
+            function: self.function,
+            statistics: system.statistics().subject("workflow", name),
+            input: self.input,
+            signals: self.signals,
+            readers: self.readers,
+            indexes: self.indexes,
+            retry: self.retry,
+            step_timeout: self.step_timeout,
+            steps: Slots::new(self.concurrent_steps),
+            blocking_steps: Slots::new(self.blocking_steps),
+            isolated: is_isolated.then(|| isolated(|| Tasks::new("the workflow layer", system.panics()))),
+            retention: self.retention,
+            journal_limit: self.journal_limit,
+            checks_replay: self.checks_replay.unwrap_or_else(host::has_simulated_clock),
+            resources: self.resources,
+            store: store.clone(),
+            process,
+            build: self
+                .build
+                .or_else(durable::build_of_program)
+                .unwrap_or_else(|| format!("{:012x}", process % (1 << 48))),
+            is_strict: self.is_strict,
+            early_signals: self.early_signals,
+            admission: self.admission,
+            schedules,
+            records: Arc::new(Records::new(store.system().tasks("the workflow layer"))),
+            busy_keys: BusyKeys::new(),
+            wave: Wave::default(),
+            logged: Mutex::default(),
+        })
+    }
+}
