@@ -56,6 +56,7 @@ impl Api {
     {
         let (flow, input, output) = flow.with_schemas();
         let kind = flow.name();
+        self.add_default_status(kind);
         self.add_to_run(
             Action::Start,
             &[kind],
@@ -72,11 +73,15 @@ impl Api {
         self
     }
 
-    /// The endpoints that do not depend on the types of a workflow.
-    fn add_untyped(&mut self, kind: &str) {
+    /// Lists the status without a view, unless its path is listed already. The start of a run has the same path.
+    fn add_default_status(&mut self, kind: &str) {
         if !self.endpoints.contains_key(&Path::of(&["workflows", kind])) {
             self.add_status::<()>(kind, None);
         }
+    }
+
+    /// The endpoints that do not depend on the types of a workflow.
+    fn add_untyped(&mut self, kind: &str) {
         self.add_to_run(Action::Read, &[kind, "progress"], describe_progress, progress);
         self.add_to_run(Action::Cancel, &[kind, "cancel"], describe_cancel, cancel);
     }

@@ -28,7 +28,9 @@ fn a_run_starts_once_takes_each_signal_once_and_has_its_view() {
         http.ask("GET /workflows/orders/a/result?wait=0", "").await.is(200, r#""xy""#);
         http.ask(SHIP, r#""z""#).await.fails(409, "run-ended");
         assert_eq!(http.ask(SHOW, "").await.json()["view"], "shipped");
-        assert_eq!(Http::open(node.http().workflow(ORDERS)).ask(SHOW, "").await.json().get("view"), None);
+        let mut with_view = http.ask(SHOW, "").await.json();
+        with_view.as_object_mut().unwrap().remove("view");
+        assert_eq!(Http::open(node.http().workflow(ORDERS)).ask(SHOW, "").await.json(), with_view);
     });
 }
 
