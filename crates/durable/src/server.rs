@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use genserver::__private::SkippedData;
 use genserver::cbor::Transcoder;
 use genserver::signature::{SignReply, Signature, Signatures};
@@ -181,7 +180,8 @@ impl dyn Server + '_ {
             return Ok((encoding::named(tag, version, named.into()), handles));
         }
         // The first encoding has found its collections, and has checked its depth.
-        let (body, _) = self.as_message(system)?;
+        let body =
+            contain(|| in_state(None, false, || state.to_body(system)).0)?.map_err(Error::rolled_back)?;
         if values::body::in_body(&body).is_some() {
             return Err(Error::rolled_back(format_args!(
                 "the state `{tag}` needs field names, and so version 2 of the store"
@@ -206,18 +206,14 @@ impl dyn Server + '_ {
 
     /// That of the state in postcard.
     pub(crate) fn signature(&mut self, system: &System) -> Result<Signature, Error> {
-        self.as_message(system).map(|(_, signature)| signature)
+        let state = self.state();
+        contain(|| in_state(None, false, || state.signature(system)).0)?.map_err(Error::rolled_back)
     }
 
     /// The size of the state without field names, if it has such a form.
     pub(crate) fn compact_bytes(&mut self, source: &Arc<Source>) -> Result<Option<usize>, Error> {
         let state = self.state();
         contain(|| in_state(Some(source), false, || state.compact_bytes()).0)
-    }
-
-    fn as_message(&mut self, system: &System) -> Result<(Bytes, Signature), Error> {
-        let state = self.state();
-        contain(|| in_state(None, false, || state.to_body(system)).0)?.map_err(Error::rolled_back)
     }
 }
 

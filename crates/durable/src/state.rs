@@ -25,7 +25,10 @@ pub(crate) trait State: Any {
     fn to_marked_cbor(&self, form: Form) -> Result<Vec<u8>, Error>;
 
     /// As a message, which is in postcard if that reads back.
-    fn to_body(&self, system: &System) -> Result<(Bytes, Signature), Error>;
+    fn to_body(&self, system: &System) -> Result<Bytes, Error>;
+
+    /// The signature of that message.
+    fn signature(&self, system: &System) -> Result<Signature, Error>;
 
     fn to_json(&self, system: &System) -> Result<String, JsonFailure>;
 
@@ -63,8 +66,12 @@ impl<S: Wire> State for S {
         cbor::encode_unread(self, form)
     }
 
-    fn to_body(&self, system: &System) -> Result<(Bytes, Signature), Error> {
-        system.encode_call_signed(self)
+    fn to_body(&self, system: &System) -> Result<Bytes, Error> {
+        system.encode_call(self)
+    }
+
+    fn signature(&self, system: &System) -> Result<Signature, Error> {
+        Ok(system.encode_call_signed(self)?.1)
     }
 
     fn to_json(&self, system: &System) -> Result<String, JsonFailure> {

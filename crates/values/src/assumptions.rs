@@ -36,7 +36,7 @@ mod checks;
 pub use self::checks::{Changed, verify};
 use crate::cbor::Form;
 
-/// Whether a type is serde's buffer. The compiler folds this to a constant.
+/// Whether a type is serde's buffer. The compiler folds this where the name is a constant.
 #[inline]
 pub(crate) fn is_buffer(name: &str) -> bool {
     name.starts_with("serde") && (name.ends_with("Content") || name.ends_with("Content<'_>"))
@@ -142,7 +142,7 @@ pub(crate) const SOCKET_V6: (&str, &str) = ("SocketAddr", "V6");
 /// The name of the struct, and of its field, as which `serde_json` writes a `RawValue`.
 pub(crate) const RAW_JSON: &str = "$serde_json::private::RawValue";
 
-/// Whether this visitor reads a `Decimal`. The compiler folds this to a constant.
+/// Whether this visitor reads a `Decimal`. The compiler folds this where the name is a constant.
 #[inline]
 pub(crate) fn reads_decimal(visitor: &str) -> bool {
     visitor.starts_with("rust_decimal")

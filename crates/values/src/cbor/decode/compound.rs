@@ -5,7 +5,7 @@ use std::any::type_name;
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, DeserializeSeed, Deserializer, Visitor};
 
-use super::decoder::{Decoder, TEXT};
+use super::decoder::{Decoder, TEXT, holder};
 use super::texts;
 use crate::assumptions::is_hashed;
 use crate::cbor::outline::Step;
@@ -71,16 +71,16 @@ impl<'a, 'de> Entries<'a, 'de> {
 
     #[inline]
     fn child<T: DeserializeSeed<'de>>(&mut self, step: Step<'_>, seed: T) -> Result<T::Value, Error> {
-        self.decoder.enter_child(step, type_name::<T::Value>(), const { size_of::<T::Value>() })?;
+        self.decoder.enter_child(step, holder(type_name::<T::Value>()), const { size_of::<T::Value>() })?;
         let value = seed.deserialize(&mut *self.decoder);
         self.decoder.leave_child();
         value
     }
 
-    /// Begins the key of a map, whose type has this name. Returns the bytes from there on, if it is a text.
+    /// Begins the key of a map, whose type is that [`holder`]. Returns the bytes from there on, if it is a text.
     #[inline]
-    fn enter_key(&mut self, type_name: &'static str, bytes: usize) -> Result<Option<&'de [u8]>, Error> {
-        self.decoder.enter_child(Step::Key, type_name, bytes)?;
+    fn enter_key(&mut self, holder: Option<&'static str>, bytes: usize) -> Result<Option<&'de [u8]>, Error> {
+        self.decoder.enter_child(Step::Key, holder, bytes)?;
         self.decoder.is_in_key = self.decoder.major() == Some(TEXT);
         Ok(self.decoder.is_in_key.then_some(self.decoder.rest))
     }
@@ -150,7 +150,8 @@ impl<'de> de::MapAccess<'de> for Entries<'_, 'de> {
             let name = BorrowedStrDeserializer::new(self.name(name, fields)?);
             return Ok(Some(seed.deserialize(name)?));
         }
-        let before = self.enter_key(type_name::<K::Value>(), const { size_of::<Option<K::Value>>() })?;
+        let before =
+            self.enter_key(holder(type_name::<K::Value>()), const { size_of::<Option<K::Value>>() })?;
         let key = seed.deserialize(&mut *self.decoder);
         self.decoder.leave_child();
         let key = key?;
@@ -202,7 +203,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
-        self.decoder.begin(type_name::<T::Value>());
+        self.decoder.holder = holder(type_name::<T::Value>());
         let decoder = self.contents(true)?;
         decoder.depth.enter()?;
         let value = seed.deserialize(&mut *decoder);

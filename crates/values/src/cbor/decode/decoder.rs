@@ -12,7 +12,7 @@ use super::Expected;
 use super::buffered::StandIns;
 use super::compound::Entries;
 use super::untagged::Occurrence;
-use crate::assumptions::{is_buffer, reads_adjacent_tag, reads_decimal};
+use crate::assumptions::{is_buffer, reads_adjacent_tag};
 use crate::cbor::numbers::{Number, is_long_decimal};
 use crate::cbor::outline::{Outline, Reading, Step};
 use crate::cbor::{Depth, Error, Form, Ignored, refusals};
@@ -106,16 +106,10 @@ impl<'de> Decoder<'de> {
     ) -> Result<(), Error> {
         let errors = refusals::total();
         self.ignored.form = form;
-        self.begin(target.target_type());
+        self.holder = holder(target.target_type());
         target.read_cbor(self, attempt)?;
         self.ignored.has_recovered = refusals::total() != errors;
         self.end()
-    }
-
-    /// The next item is read as the type with this name.
-    #[inline]
-    pub(super) fn begin(&mut self, type_name: &'static str) {
-        self.holder = (!is_buffer(type_name)).then_some(type_name);
     }
 
     fn end(&mut self) -> Result<(), Error> {
@@ -196,16 +190,16 @@ impl<'de> Decoder<'de> {
         });
     }
 
-    /// Begins a part that has its own place in the outline. Its type has this name and size.
+    /// Begins a part that has its own place in the outline. Its type is that [`holder`], of this size.
     #[inline]
     pub(super) fn enter_child(
         &mut self,
         step: Step<'_>,
-        type_name: &'static str,
+        holder: Option<&'static str>,
         bytes: usize,
     ) -> Result<(), Error> {
         self.depth.enter()?;
-        self.begin(type_name);
+        self.holder = holder;
         self.note(|outline| outline.enter(step, bytes));
         Ok(())
     }
@@ -229,11 +223,11 @@ impl<'de> Decoder<'de> {
         Ok(entries)
     }
 
-    /// A text for a visitor, whose type has the name `reader`.
+    /// A text for a visitor.
     #[inline]
-    pub(super) fn text(&mut self, visitor: &dyn de::Expected, reader: &str) -> Result<&'de str, Error> {
+    pub(super) fn text(&mut self, visitor: &dyn de::Expected, is_decimal: bool) -> Result<&'de str, Error> {
         let text = self.item("`&str`").inspect_err(|_| refusals::note_reader(visitor))?;
-        if reads_decimal(reader) && is_long_decimal(text) { Err(rounded()) } else { Ok(text) }
+        if is_decimal && is_long_decimal(text) { Err(rounded()) } else { Ok(text) }
     }
 
     /// `of_struct` has the name and the fields of a struct.
@@ -270,6 +264,12 @@ impl<'de> Decoder<'de> {
 #[cold]
 pub(super) fn mismatch(expected: &str) -> Error {
     Error::new(format_args!("the value does not fit {expected}"))
+}
+
+/// The name of the type that the next item is read as, unless that is serde's buffer. Call it where the name is a constant.
+#[inline]
+pub(super) fn holder(type_name: &'static str) -> Option<&'static str> {
+    (!is_buffer(type_name)).then_some(type_name)
 }
 
 pub(super) fn rounded() -> Error {

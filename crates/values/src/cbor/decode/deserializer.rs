@@ -52,7 +52,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     #[inline]
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let text = self.text(&visitor, type_name::<V>())?;
+        let text = self.text(&visitor, reads_decimal(type_name::<V>()))?;
         visitor.visit_borrowed_str(text)
     }
 
