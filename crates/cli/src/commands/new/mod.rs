@@ -88,6 +88,7 @@ fn files(name: &str, source: &Source) -> Result<Vec<(&'static str, String)>> {
         ("name", name.to_owned()),
         ("profiles", PROFILES.to_owned()),
         ("source", source.dependency()?),
+        ("exclusion", source.exclusion()?),
         ("install", source.install_arguments()?),
         ("docker_build", source.docker_build()?),
         ("docker_checkout", source.docker_checkout()?),
@@ -110,6 +111,7 @@ fn filled(template: &str, values: &[(&str, String)]) -> String {
 
 /// Writes all files, or none.
 fn write_all(project: &Path, files: &[(&str, String)]) -> Result<()> {
+    ensure!(project.is_dir() || fs::symlink_metadata(project).is_err(), "it is not a folder");
     let exists = |file: &&str| fs::symlink_metadata(project.join(file)).is_ok();
     let existing = Vec::from_iter(files.iter().map(|(file, _)| *file).filter(exists));
     ensure!(existing.is_empty(), "it already has {}. Nothing was written", existing.join(", "));
@@ -122,6 +124,7 @@ fn write_all(project: &Path, files: &[(&str, String)]) -> Result<()> {
         });
         if let Err(error) = written {
             let left = created.iter().filter(|path| fs::remove_file(path).is_err()).count();
+            ensure!(left > 0, "cannot write {file}: {error}. No file was left behind");
             bail!("cannot write {file}: {error}. It has left {left} of its files behind");
         }
     }

@@ -31,9 +31,11 @@ impl Source {
     }
 
     pub(super) fn git(url: String, rev: Option<String>) -> Result<Self> {
-        let Some((scheme, rest)) = url.split_once("://") else {
+        let Some((scheme, rest)) = url.split_once("://").filter(|(_, rest)| !rest.is_empty()) else {
             bail!("a git URL begins with a scheme, as https://HOST/PATH or ssh://git@HOST/PATH do");
         };
+        ensure!(!scheme.starts_with("git+"), "cargo takes a git URL without `git+`");
+        ensure!(rev.as_deref() != Some(""), "--rev is empty");
         // Over HTTP, a user's name is often a token.
         let user = rest.split('/').next().and_then(|authority| authority.rsplit_once('@'));
         ensure!(
@@ -99,6 +101,16 @@ impl Source {
                 format!("version = \"{VERSION}\", registry-index = {}", quoted(index)?)
             }
         })
+    }
+
+    /// The line that keeps a checkout within the project out of the project's workspace.
+    pub(super) fn exclusion(&self) -> Result<String> {
+        match self {
+            Self::Checkout(root) if matches!(root.components().next(), Some(Component::Normal(_))) => {
+                Ok(format!("exclude = [{}]\n", quoted(&slashed(root)?)?))
+            }
+            _ => Ok(String::new()),
+        }
     }
 
     /// The arguments of `cargo install` for the command line.
@@ -182,6 +194,23 @@ mod tests {
         assert!(private.ends_with(r#"registry-index = "sparse+https://host.example/index/""#), "{private}");
         assert_eq!(dependency_of(VERSION, "path+file:///src/crates/cli"), None);
         assert_eq!(dependency_of("0.0.1", "git+https://host.example/luck#1a2b"), None);
+    }
+
+    #[test]
+    fn only_a_checkout_within_the_project_is_excluded_from_its_workspace() {
+        let exclusion =
+            |project| Source::Checkout("/src/a/luck".into()).seen_from(Path::new(project)).exclusion();
+        assert_eq!(exclusion("/src/a").unwrap(), "exclude = [\"luck\"]\n");
+        assert_eq!(exclusion("/src/a/b").unwrap(), "");
+    }
+
+    #[test]
+    fn a_git_source_that_cargo_would_reject_is_refused() {
+        for (url, rev) in
+            [("https://", None), ("git+ssh://git@host.example/x", None), ("ssh://host.example/x", Some(""))]
+        {
+            assert!(Source::git(url.to_owned(), rev.map(str::to_owned)).is_err(), "{url}");
+        }
     }
 
     #[test]
