@@ -34,6 +34,12 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 fn publish(root: &Path, scratch: &Path, registry: &str, wait: &mut dyn FnMut(Duration)) -> Result<()> {
     let repository = repository(root)?;
     ensure!(git(root, &["status", "--porcelain"])?.is_empty(), "the tree has uncommitted changes");
+    // The upload builds nothing, and cannot be undone. The tag follows the dry run.
+    let tag = format!("v{}", cargo::published(root)?.first().context("no package is published")?.version);
+    ensure!(
+        git(root, &["tag", "--points-at", "HEAD"])?.lines().any(|found| found == tag),
+        "the last commit lacks the tag {tag}: run `cargo xtask release`, and then tag it"
+    );
     let upload = Upload { scratch, registry, commit: git(root, &["rev-parse", "HEAD"])? };
     // An edit in the checkout during the hours of waiting must not reach the registry.
     let clone = scratch.join("clone");

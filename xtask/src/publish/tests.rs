@@ -68,6 +68,12 @@ impl Project {
         let author =
             ["-c", "user.name=test", "-c", "user.email=test@host.example", "-c", "commit.gpgsign=false"];
         git(&self.root(), &[&author[..], &["commit", "--quiet", "--message", "release"]].concat()).unwrap();
+        self.tag();
+    }
+
+    fn tag(&self) {
+        let tag = format!("v{}", cargo::published(&self.root()).unwrap()[0].version);
+        git(&self.root(), &["-c", "tag.gpgsign=false", "tag", "--force", &tag]).unwrap();
     }
 
     /// Each wait earns one more upload. Returns how often it has waited.
@@ -116,6 +122,8 @@ fn a_release_resumes_only_from_its_own_commit() {
     assert!(error.contains("check out that commit"), "{error}");
 
     git(&project.root(), &["reset", "--quiet", "--hard", "HEAD^"]).unwrap();
+    assert!(project.publish().unwrap_err().starts_with("the last commit lacks the tag v1.0.0"));
+    project.tag();
     assert_eq!(project.publish(), Ok(0));
     assert_eq!(project.uploaded("name"), ["base", "checks", "app", "opentelemetry"]);
 }
