@@ -7,6 +7,7 @@ mod cargo;
 mod ci;
 mod deep;
 mod examples;
+mod functions;
 mod matrix;
 mod no_std;
 mod projects;
@@ -44,6 +45,12 @@ enum Command {
     },
     /// Upload the crates of the last commit to a registry. It waits for rate limits, and resumes when it is run again
     Publish(publish::Arguments),
+    /// Compare the functions that one more method or workflow compiles to with `xtask/functions/counts.txt`
+    Functions {
+        /// Rewrite that file
+        #[arg(long)]
+        update: bool,
+    },
     /// Build the READMEs' programs as new projects from the packaged crates, install the command line, and run the project of `clusterluck new`
     Projects {
         /// Those of every crate and of the tutorial, as for a release
@@ -101,6 +108,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Ci(arguments) => ci::run(&root, &arguments),
         Command::Release { steps } => release::run(&root, &steps),
         Command::Publish(arguments) => publish::run(&root, &arguments),
+        Command::Functions { update } => functions::run(&root, update),
         Command::Projects { all: false } => projects::run(&root, Scope::Gate),
         Command::Projects { all: true } => projects::run(&root, Scope::Release),
         Command::Matrix => steps::run(matrix::steps(&root, Scope::Release)),

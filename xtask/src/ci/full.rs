@@ -8,12 +8,13 @@ use anyhow::Result;
 use super::run_command;
 use crate::cargo::{self, cargo};
 use crate::steps::{Outcome, Scope, Step};
-use crate::{examples, matrix, no_std, projects, python, released, wasm};
+use crate::{examples, functions, matrix, no_std, projects, python, released, wasm};
 
 pub(super) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
     let mut steps = vec![
         Step::new("examples", || examples::run(root)),
         Step::new("programs", || released::programs::run(root, released::RELEASES)),
+        Step::new("functions", || functions::run(root, false).map(|()| Outcome::Passed)),
         Step::new("docs", || docs(root)),
         Step::new("guide", || guide(root)),
         Step::new("s3", || s3(root)),

@@ -65,7 +65,7 @@ fn build_guide(guide: &Path, out: &Path) -> Result<()> {
 /// Builds the libraries that a released program may name, and returns the compiler arguments that provide them.
 ///
 /// These are our own crates and the dependencies of `xtask`. The example `traffic` depends on all of them.
-fn libraries(root: &Path) -> Result<Vec<OsString>> {
+pub(crate) fn libraries(root: &Path) -> Result<Vec<OsString>> {
     let metadata = MetadataCommand::new().current_dir(root).no_deps().exec().context("asking cargo")?;
     let xtask = metadata.packages.iter().find(|package| package.name.as_str() == "xtask");
     let foreign = &xtask.context("xtask is in the workspace")?.dependencies;
