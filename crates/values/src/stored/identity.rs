@@ -17,7 +17,7 @@ pub enum Place {
     Value,
     /// In a field or a list, or a row that is overwritten unread.
     Nested,
-    /// Within a struct that is [`Identity::Other`].
+    /// Within a struct that may have replaced the stored one.
     InOther,
     /// In a value that no handler has changed. Only its random defaults differ.
     Unchanged,
