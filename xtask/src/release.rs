@@ -71,7 +71,7 @@ fn publish(root: &Path) -> Result<Outcome> {
 }
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const CHANGELOG: &str = "crates/clusterluck/CHANGELOG.md";
+const CHANGELOG: &str = "CHANGELOG.md";
 
 #[cfg(test)]
 mod tests {

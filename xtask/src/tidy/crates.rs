@@ -119,7 +119,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
 ];
 
-const PUBLISHED_WITH: &[&str] = &["README.md", "CHANGELOG.md", "LICENSE-MIT", "LICENSE-APACHE"];
+const PUBLISHED_WITH: &[&str] = &["README.md", "LICENSE-MIT", "LICENSE-APACHE"];
 
 pub(super) fn check(repo: &Repo) -> Vec<Breach> {
     let mut breaches = Vec::new();
