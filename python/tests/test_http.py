@@ -86,6 +86,7 @@ def test_event_source_gets_each_entry_once_while_its_node_is_killed(site: Site, 
 
 
 @pytest.mark.skipif(not shutil.which("node"), reason="`.ci/install` installs node.js")
+@pytest.mark.slow
 def test_a_worker_with_only_fetch_completes_tasks_and_is_killed_in_one(site: Site) -> None:
     site.start(ENCODERS[0])
     site.start("fetcher-1")
@@ -105,6 +106,7 @@ def test_a_worker_with_only_fetch_completes_tasks_and_is_killed_in_one(site: Sit
     assert site.executions("fetcher-1", "fetcher-2") == {first: 1, held: 2}
 
 
+@pytest.mark.slow
 def test_no_request_fails_in_a_rolling_restart(site: Site) -> None:
     has_ended = threading.Event()
 

@@ -49,6 +49,7 @@ def native_threads() -> int:
     return len(list(Path("/proc/self/task").glob("*"))) - threading.active_count()
 
 
+@pytest.mark.slow
 def test_five_thousand_due_reminders_all_run_and_block_no_worker(node: Node) -> None:
     keys, names = range(1_250), "abcd"  # more keys than the queue of handlers holds
     ran: list[tuple[str, str]] = []

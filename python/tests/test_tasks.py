@@ -240,6 +240,7 @@ def test_mistakes_are_named_before_a_task_is_taken(serve: Serve, ash: str, cooki
         Failure("busy", retry_after=float("nan"))
 
 
+@pytest.mark.slow
 def test_an_undeclared_task_is_logged(serve: Serve, caplog: pytest.LogCaptureFixture) -> None:
     serve(lambda _: None, "misspelt")
     until(lambda: 'task="misspelt"' in caplog.text)
@@ -292,6 +293,7 @@ def is_draining(client: Client) -> bool:
     return any(worker.name == "program" and worker.is_draining for worker in workers(client))
 
 
+@pytest.mark.slow
 def test_heartbeats_and_the_drain_need_no_gil(client: Client, program: subprocess.Popen[str]) -> None:
     run = chore(client, "hold the GIL")
     assert program.stdout is not None

@@ -152,6 +152,7 @@ def test_both_workers_report_progress(site: Site, client: Client) -> None:
     assert tenant.outcome(key) == "Rejected"
 
 
+@pytest.mark.slow
 def test_a_rolling_restart_of_the_nodes_repeats_no_task(site: Site) -> None:
     tenant = Tenant(site, "nodes")
     with tenant.load():

@@ -200,6 +200,7 @@ async fn sixty_four_holders_lose_no_increment_whatever_happens_to_the_voters() {
 }
 
 /// It votes no more, and says so. The others go on.
+#[tier::slow]
 #[tokio::test]
 async fn a_voter_whose_disk_is_full_holds_nobody_up() {
     if !mounts::are_allowed("a voter on a full disk").await {

@@ -26,6 +26,7 @@ async fn start<'a>(place: &'a Place, ids: &[&str]) -> (Node<'a>, Vec<Node<'a>>, 
     (ash, others, holder.start_joined(Duration::from_secs(60)).await.unwrap())
 }
 
+#[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_sees_who_holds_a_lock_frees_it_and_changes_the_voters() {
     let place = Place::new();

@@ -28,6 +28,7 @@ async fn both_sides_of_a_partition_write_and_nothing_is_lost() {
     lab.all_alive(&place, &[0, 1, 2, 3, 4]).await;
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_node_that_hears_and_is_not_heard_is_down_until_it_is() {
     let Some(lab) = Lab::new("o", 4).await else { return };
@@ -49,6 +50,7 @@ async fn a_node_that_hears_and_is_not_heard_is_down_until_it_is() {
     }
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_node_between_two_sides_keeps_both_alive() {
     let Some(lab) = Lab::new("b", 5).await else { return };
@@ -94,6 +96,7 @@ async fn a_partition_that_flaps_loses_nothing() {
     lab.all_alive(&place, &[0, 1, 2, 3]).await;
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_node_removed_while_it_was_away_learns_it_and_stays_out() {
     let Some(lab) = Lab::new("r", 4).await else { return };

@@ -38,6 +38,7 @@ async fn a_table_gets_another_replica_is_dropped_and_is_used_again() {
 }
 
 /// The runbook for a lost quorum.
+#[tier::slow]
 #[tokio::test]
 async fn a_table_continues_from_its_last_replica_when_the_dead_members_are_removed() {
     let place = Place::new();
