@@ -22,6 +22,8 @@ pub(super) struct State {
     pub(super) allowance: usize,
     /// Without an allowance it fails, in place of reporting its rate limit.
     pub(super) is_down: bool,
+    /// The index shows no crate until the publisher has waited this often.
+    pub(super) index_lag: usize,
     /// The line in the index and the archive, by name. Each crate has one version.
     crates: BTreeMap<String, (String, Vec<u8>)>,
 }
@@ -76,6 +78,7 @@ impl Registry {
             ["index", "config.json"] => {
                 Some(json!({"dl": format!("{base}/dl"), "api": base}).to_string().into())
             }
+            ["index", ..] if state.index_lag > 0 => None,
             ["index", .., name] => state.crates.get(name).map(|(line, _)| line.clone().into()),
             ["dl", name, _, "download"] => state.crates.get(name).map(|(_, archive)| archive.clone()),
             ["api", "v1", "crates", "new"] => return state.upload(body),
@@ -96,6 +99,9 @@ impl State {
         let (length, rest) = body.split_first_chunk().unwrap();
         let (metadata, rest) = rest.split_at(u32::from_le_bytes(*length) as usize);
         let metadata: Value = serde_json::from_slice(metadata).unwrap();
+        if self.crates.contains_key(metadata["name"].as_str().unwrap()) {
+            return ("400 Bad Request", error("crate version `1.0.0` is already uploaded"));
+        }
         let archive = &rest[4..];
         let dependencies = Vec::from_iter(metadata["deps"].as_array().unwrap().iter().map(in_index));
         let line = json!({

@@ -81,7 +81,9 @@ impl Project {
         let (scratch, mut waits) = (tempfile::tempdir_in(self.home.path()).unwrap(), 0);
         let mut wait = |_| {
             waits += 1;
-            self.registry.state().allowance += 1;
+            let mut state = self.registry.state();
+            state.allowance += 1;
+            state.index_lag = state.index_lag.saturating_sub(1);
         };
         publish(&self.root(), scratch.path(), "loopback", &mut wait).map_err(|error| format!("{error:#}"))?;
         Ok(waits)
@@ -105,6 +107,16 @@ fn crates_follow_their_dependencies_and_wait_for_the_rate_limit() {
     assert_eq!(project.uploaded("repository"), [ADDRESS; 4]);
     assert_eq!(project.publish(), Ok(0));
     assert_eq!(project.uploaded("name").len(), 4);
+}
+
+/// Cargo waits a minute for the index. The second attempt finds that the version is already uploaded.
+#[tier::slow]
+#[test]
+fn an_upload_that_is_late_in_the_index_is_awaited() {
+    let project = Project::small(9, ADDRESS);
+    project.registry.state().index_lag = 2;
+    assert_eq!(project.publish(), Ok(2));
+    assert_eq!(project.uploaded("name"), ["base", "checks", "app", "opentelemetry"]);
 }
 
 #[test]

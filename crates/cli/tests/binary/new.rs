@@ -63,6 +63,24 @@ fn the_tutorial_has_the_same_profile() {
 }
 
 #[tokio::test]
+async fn a_file_in_place_of_a_folder_is_named_and_no_file_is_left_behind() {
+    let place = Place::new();
+    fs::write(place.path().join("notes"), "mine").unwrap();
+    let failure = new(&place, &["notes"]).await.failure();
+    assert!(failure.contains("it is not a folder"), "{failure}");
+
+    let project = place.path().join("shop");
+    fs::create_dir(&project).unwrap();
+    fs::write(project.join("src"), "mine").unwrap();
+    let failure = new(&place, &["shop"]).await.failure();
+    assert!(
+        failure.contains("cannot write src/main.rs") && failure.contains("No file was left"),
+        "{failure}"
+    );
+    assert_eq!(fs::read_dir(&project).unwrap().count(), 1);
+}
+
+#[tokio::test]
 async fn no_file_is_overwritten() {
     let place = Place::new();
     let project = place.path().join("shop");
