@@ -66,7 +66,7 @@ pub(crate) trait FileSystem {
 pub(crate) type Names = Box<dyn Iterator<Item = io::Result<OsString>>>;
 
 /// An open file. A write is durable only after [`sync`](Self::sync).
-#[cfg_attr(not(feature = "redb"), expect(dead_code, reason = "only databases need random access"))]
+#[cfg_attr(not(feature = "redb"), expect(dead_code, reason = "only databases are sparse"))]
 pub(crate) trait File: Send + Sync + Debug {
     fn len(&self) -> io::Result<u64>;
 
@@ -117,10 +117,8 @@ pub(crate) enum Open {
     /// An existing file, for reading.
     Read,
     /// Like `Read`, past the page cache where the platform can. Offsets, lengths and buffers must be aligned to 4 KiB.
-    #[cfg_attr(not(feature = "redb"), expect(dead_code, reason = "only databases are scrubbed"))]
     Uncached,
     /// An existing file, for reading and writing.
-    #[cfg(feature = "redb")]
     Write,
     /// For reading and writing. A missing file is created.
     Create,

@@ -36,6 +36,7 @@ mod kept_hashes;
 mod notes;
 #[cfg(feature = "redb")]
 mod pages;
+mod parts;
 #[cfg(feature = "redb")]
 mod scrub;
 mod shared;
@@ -55,6 +56,7 @@ pub use files::{
 };
 #[cfg(feature = "redb")]
 pub use pages::ChangedPage;
+pub use parts::{ReadOnlyFile, read_uncached, sync_dir, write_part};
 #[cfg(feature = "redb")]
 pub use scrub::Scrubber;
 pub use shared::{create_shared_dir_all, share_dir, write_shared};

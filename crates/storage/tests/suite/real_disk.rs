@@ -85,3 +85,21 @@ fn a_volume_that_reports_no_size_is_not_taken_for_full() {
     let error = storage::free_space("/proc".as_ref()).unwrap_err();
     assert_eq!(error.source.kind(), std::io::ErrorKind::Unsupported);
 }
+
+#[test]
+fn a_file_of_parts_is_read_at_any_offset_also_past_the_page_cache() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("parts");
+    let bytes = Vec::from_iter((0..10_000_u32).map(|number| (number % 251) as u8));
+    storage::write_part(&path, 0, &bytes[..5_000]).unwrap();
+    storage::write_part(&path, 5_000, &bytes[5_000..]).unwrap();
+    assert!(storage::write_part(&path, 0, b"another file").is_err());
+    let file = storage::ReadOnlyFile::open(&path).unwrap();
+    for (offset, len) in
+        [(0, 10_000), (1, 4_096), (4_095, 2), (8_192, 4_096), (9_999, 9), (10_000, 1), (20_000, 1)]
+    {
+        let expected = Vec::from_iter(bytes.iter().copied().skip(offset).take(len));
+        assert_eq!(file.read(offset as u64, len).unwrap(), expected);
+        assert_eq!(storage::read_uncached(&path, offset as u64, len).unwrap(), expected);
+    }
+}

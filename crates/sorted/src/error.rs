@@ -1,0 +1,38 @@
+//! Why a file cannot be read or written.
+
+use std::path::PathBuf;
+
+use storage::FileError;
+use thiserror::Error;
+
+/// No error changes a [`Stack`](crate::Stack). After one, [discard](crate::Writer::discard) the file that was being written.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The operating system rejected an operation, for example because the disk is full.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// A file is missing, unreadable, or has failed a checksum. None of the wrong bytes were used.
+    #[error("{} is damaged ({reason})", path.display())]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// What was found.
+        reason: String,
+    },
+    /// The [`Base`](crate::Base) has failed.
+    #[error(transparent)]
+    Base(Box<dyn std::error::Error + Send + Sync>),
+    /// A key does not follow the one before it.
+    #[error("the rows are not in the order of their keys")]
+    Unsorted,
+    /// A key, a value or the top of an index has more than 256 MiB.
+    #[error("{bytes} bytes do not fit into one frame of a sorted file")]
+    TooLarge {
+        /// Its size.
+        bytes: usize,
+    },
+    /// The stack no longer has the files of a merge.
+    #[error("the files of a merge have been replaced")]
+    Outdated,
+}

@@ -1,0 +1,134 @@
+//! An ordered map that is made of files.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use crate::error::Error;
+use crate::file::{SortedFile, Value};
+use crate::gaps::Gaps;
+use crate::layers::{Base, Layers, Order};
+use crate::merge::Merged;
+use crate::scan::Scan;
+use crate::writer::Writer;
+
+/// An ordered map of bytes that never changes. The newest of its files that has a key decides its value, and otherwise its [`Base`].
+#[derive(Clone, Default)]
+pub struct Stack {
+    files: Vec<Arc<SortedFile>>,
+    base: Option<Arc<dyn Base>>,
+    /// Shared with the stacks that have the same rows.
+    gaps: Arc<Mutex<Gaps>>,
+}
+
+impl Stack {
+    /// The newest file comes first. All are of one folder.
+    #[must_use]
+    pub fn new(files: Vec<Arc<SortedFile>>, base: Option<Arc<dyn Base>>) -> Self {
+        Self { files, base, gaps: Arc::default() }
+    }
+
+    /// Its files, the newest first.
+    #[must_use]
+    pub fn files(&self) -> &[Arc<SortedFile>] {
+        &self.files
+    }
+
+    /// Whether it has a base.
+    #[must_use]
+    pub fn has_base(&self) -> bool {
+        self.base.is_some()
+    }
+
+    /// The value of a row.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Damaged`], [`Error::File`] or [`Error::Base`].
+    pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        let own = |value: Value| match value {
+            // A slice would keep its whole block in memory.
+            Value::Small(value) => Ok(Bytes::copy_from_slice(&value)),
+            large @ Value::Large(..) => large.read(),
+        };
+        self.layers().get(key)?.map(own).transpose()
+    }
+
+    /// The rows of `from..until`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`get`](Self::get).
+    pub fn scan<'a>(&'a self, from: &'a [u8], until: &'a [u8], order: Order) -> Result<Scan<'a>, Error> {
+        Scan::new(self, from, until, order)
+    }
+
+    /// Writes changes into a new file, and returns the stack that has it on top. `None` deletes a row.
+    ///
+    /// The changes must be sorted by key. If they have no effect, there may be no new file.
+    ///
+    /// # Errors
+    ///
+    /// Any [`Error`] of a read or a write. The file stays until [`Folder::remove_unlisted`](crate::Folder::remove_unlisted).
+    pub fn with_changes<'a>(
+        &self,
+        mut writer: Writer,
+        changes: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    ) -> Result<Self, Error> {
+        let mut gaps = self.gaps().clone();
+        for (key, value) in changes {
+            match value {
+                Some(value) => {
+                    gaps.split(key);
+                    writer.push(key, value)?;
+                }
+                None => delete(&mut writer, key, self.layers())?,
+            }
+        }
+        let files = writer.finish()?.into_iter().chain(self.files.iter().cloned()).collect();
+        Ok(Self { files, base: self.base.clone(), gaps: Arc::new(Mutex::new(gaps)) })
+    }
+
+    /// The stack with the result of a merge in place of its inputs. It has the same rows.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Outdated`]
+    pub fn with_merged(&self, merged: &Merged) -> Result<Self, Error> {
+        let mut stack = self.clone();
+        stack.files.splice(merged.inputs.positions_in(self)?, merged.file.clone());
+        stack.base.take_if(|_| merged.inputs.has_base);
+        Ok(stack)
+    }
+
+    /// The stack with another base, which must have the same rows if the stack has files.
+    #[must_use]
+    pub fn with_base(&self, base: Option<Arc<dyn Base>>) -> Self {
+        Self { files: self.files.clone(), base, gaps: Arc::clone(&self.gaps) }
+    }
+
+    pub(crate) fn layers(&self) -> Layers<'_> {
+        Layers { files: &self.files, base: self.base.as_deref() }
+    }
+
+    pub(crate) fn gaps(&self) -> MutexGuard<'_, Gaps> {
+        self.gaps.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn jump_after(&self) -> usize {
+        self.files.first().map_or(usize::MAX, |file| file.folder().0.limits.jump_after)
+    }
+}
+
+/// Writes a tombstone, unless the layers below the new file have no such row.
+pub(crate) fn delete(writer: &mut Writer, key: &[u8], below: Layers<'_>) -> Result<(), Error> {
+    below.get(key)?.map_or(Ok(()), |hidden| writer.push_tombstone(key, hidden.size()))
+}
+
+impl fmt::Debug for Stack {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = formatter.debug_struct("Stack");
+        shown.field("files", &self.files).field("has_base", &self.has_base()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,117 @@
+//! Files that are too large for memory: written once, a part at a time, and then only read.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use crate::error::{FileError, MEDIUM_ERROR, failed};
+use crate::file_system::{File, Open, current};
+use crate::files::fill;
+
+/// Writes the next part of a file, and syncs it. The part at offset 0 creates the file, which must not exist yet.
+///
+/// The file is not kept open. Its name survives a power loss only after [`sync_dir`].
+///
+/// # Errors
+///
+/// [`FileError`]. The file may have any of the bytes, and a retry does not repair that: remove it.
+pub fn write_part(path: &Path, offset: u64, bytes: &[u8]) -> Result<(), FileError> {
+    let (attempt, mode) = if offset == 0 { ("create", Open::CreateNew) } else { ("open", Open::Write) };
+    let file = current().open(path, mode).map_err(failed(attempt, path))?;
+    file.write_all_at(offset, bytes).map_err(failed("write", path))?;
+    file.sync().map_err(failed("synchronise", path))
+}
+
+/// Makes the names in a directory durable.
+///
+/// # Errors
+///
+/// [`FileError`]. A power loss may undo any change of its entries since the last sync.
+pub fn sync_dir(path: &Path) -> Result<(), FileError> {
+    current().sync_dir(path).map_err(failed("synchronise", path))
+}
+
+/// Reads `len` bytes, or fewer at the end of the file. On Linux it reads past the page cache, if the file system allows that.
+///
+/// # Errors
+///
+/// [`FileError`]. Its source has the kind `NotFound` if the file does not exist.
+pub fn read_uncached(path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, FileError> {
+    match current().open(path, Open::Uncached).and_then(|file| read_aligned(&*file, offset, len)) {
+        Err(error) if error.raw_os_error() != Some(MEDIUM_ERROR) => {
+            ReadOnlyFile::open(path)?.read(offset, len)
+        }
+        read => read.map_err(failed("read", path)),
+    }
+}
+
+/// A read past the page cache needs an offset, a length and a buffer that are multiples of a page.
+fn read_aligned(file: &dyn File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    let skipped = usize::try_from(offset % PAGE_BYTES as u64).map_err(io::Error::other)?;
+    let aligned_len = (skipped + len).next_multiple_of(PAGE_BYTES);
+    let mut memory = vec![0; aligned_len + PAGE_BYTES];
+    let start = memory.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
+    let (buffer, mut filled) = (&mut memory[start..start + aligned_len], 0);
+    // A part of a page is the end of the file.
+    while filled < aligned_len && filled.is_multiple_of(PAGE_BYTES) {
+        match file.read_at(offset - skipped as u64 + filled as u64, &mut buffer[filled..]) {
+            Ok(0) => break,
+            Ok(read) => filled += read,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(buffer.get(skipped..filled.min(skipped + len)).unwrap_or_default().to_vec())
+}
+
+/// An open file, which several threads can read at once.
+#[derive(Debug)]
+pub struct ReadOnlyFile {
+    path: PathBuf,
+    file: Box<dyn File>,
+}
+
+impl ReadOnlyFile {
+    /// Opens a file.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`]. Its source has the kind `NotFound` if the file does not exist.
+    pub fn open(path: &Path) -> Result<Self, FileError> {
+        Ok(Self {
+            file: current().open(path, Open::Read).map_err(failed("open", path))?,
+            path: path.to_owned(),
+        })
+    }
+
+    /// Its length in bytes.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`] if the operating system does not report it.
+    pub fn size(&self) -> Result<u64, FileError> {
+        self.file.len().map_err(failed("read", &self.path))
+    }
+
+    /// Reads `len` bytes, or fewer at the end of the file.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`]
+    pub fn read(&self, offset: u64, len: usize) -> Result<Vec<u8>, FileError> {
+        let mut bytes = vec![0; len];
+        let filled = fill(&*self.file, offset, &mut bytes).map_err(failed("read", &self.path))?;
+        bytes.truncate(filled);
+        Ok(bytes)
+    }
+
+    /// Drops the file from the page cache where the platform can, so that later reads show what is on the disk.
+    ///
+    /// # Errors
+    ///
+    /// [`FileError`]
+    pub fn evict(&self) -> Result<(), FileError> {
+        self.file.evict().map_err(failed("evict", &self.path))
+    }
+}
+
+const PAGE_BYTES: usize = 4_096;
