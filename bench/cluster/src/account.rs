@@ -5,6 +5,8 @@ use clusterluck::prelude::*;
 pub const KIND: &str = "accounts";
 /// The same server for plain writes, which would change the sum of [`KIND`].
 pub const PLAIN_KIND: &str = "savings";
+/// No benchmark overdraws it.
+pub const OPENING_BALANCE: u64 = 1_000_000;
 
 #[derive(Default, Serialize, Deserialize, Wire)]
 pub struct Account {

@@ -68,7 +68,7 @@ pub fn app() -> App {
         .workflow(Flow::named(DEBITS), debit)
 }
 
-async fn queued_steps(wf: Workflow, count: u32) -> Result<(), Failure> {
+pub async fn queued_steps(wf: Workflow, count: u32) -> Result<(), Failure> {
     for _ in 0..count {
         wf.step("empty", |_| async { Ok(()) }).queue(QUEUE).await?;
     }

@@ -11,6 +11,7 @@ pub mod load;
 pub mod nodes;
 pub mod objects;
 pub mod pairs;
+pub mod pgbench;
 pub mod postgres;
 pub mod redis;
 pub mod restate;

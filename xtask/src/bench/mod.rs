@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail};
 use cargo_metadata::{MetadataCommand, TargetKind};
 
 use crate::cargo::{self, cargo};
+use crate::released::Release;
 
 /// Each binary of these packages is a benchmark.
 const MANIFESTS: [&str; 2] = ["bench/Cargo.toml", "bench/cluster/Cargo.toml"];
@@ -21,6 +22,9 @@ const TRACE: &str = "trace";
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
+    /// Run the benchmark as this release has it, such as 0.1.4, with today's profile
+    #[arg(long, value_name = "VERSION")]
+    of: Option<String>,
     /// Which benchmark
     name: String,
     /// Its own arguments
@@ -29,6 +33,8 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
+    let released = arguments.of.as_ref().map(|version| Release::named(version)?.tree(root)).transpose()?;
+    let root = released.as_deref().unwrap_or(root);
     if arguments.name == BUILD {
         return build::run(root, &arguments.arguments);
     }
@@ -46,13 +52,16 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         let names = names(root, manifest)?;
         if names.contains(&arguments.name) {
             let mut command = cargo(root);
+            command.envs(released::PROFILE);
             command.args(["run", "--release", "--manifest-path", manifest, "--bin", &arguments.name, "--"]);
             for argument in &arguments.arguments {
                 match (arguments.name.as_str(), argument.as_str()) {
                     (name @ ("durable" | "workflows"), "--released") => {
                         command.arg("--released-program").arg(released::build(root, name)?)
                     }
-                    ("speed", "--released") => command.arg("--beside").arg(released::build_speed(root)?),
+                    (name @ ("scale" | "speed"), "--released") => {
+                        command.arg("--beside").arg(released::build_todays(root, name)?)
+                    }
                     _ => command.arg(argument),
                 };
             }

@@ -43,22 +43,14 @@ pub async fn split() -> Result<(), Failure> {
 pub async fn restart() -> Result<(), Failure> {
     let mut store = Store::start(1, 1).await?;
     fill(&store, 0..5_000).await?;
-    let (nodes, file) = (&mut store.nodes, Path::new("durable/state.redb"));
-    let file = nodes.data_dir(0).join(file);
+    let nodes = &mut store.nodes;
+    let folder = nodes.data_dir(0).join("durable");
     nodes.stop(0)?;
-    evict(&file)?;
+    evict(&folder)?;
     println!("a node with 5 GB is ready {:.1?} after a graceful stop", nodes.restart(0)?);
     nodes.processes[0].kill();
-    evict(&file)?;
-    let began = Instant::now();
-    std::io::copy(&mut std::io::BufReader::with_capacity(4 << 20, File::open(&file)?), &mut std::io::sink())?;
-    let read = began.elapsed();
-    evict(&file)?;
-    let ready = nodes.restart(0)?;
-    println!(
-        "  {ready:.1?} after a crash: {:.1} × a sequential read of its file",
-        ready.div_duration_f64(read)
-    );
+    evict(&folder)?;
+    println!("  {:.1?} after a crash", nodes.restart(0)?);
     Ok(())
 }
 
@@ -89,11 +81,17 @@ pub async fn fill(store: &Store, megabytes: Range<usize>) -> Result<(), Failure>
     run(CALLERS, Until::Calls(end - first), fill).await.map(drop)
 }
 
-fn evict(file: &Path) -> Result<(), Failure> {
-    File::open(file)?.sync_all()?;
-    let mut command = std::process::Command::new("dd");
-    command.arg(format!("if={}", file.display())).args(["iflag=nocache", "count=0", "status=none"]);
-    if command.status()?.success() { Ok(()) } else { Err("`dd` cannot empty the page cache".into()) }
+fn evict(folder: &Path) -> Result<(), Failure> {
+    for entry in std::fs::read_dir(folder)? {
+        let file = entry?.path();
+        File::open(&file)?.sync_all()?;
+        let mut command = std::process::Command::new("dd");
+        command.arg(format!("if={}", file.display())).args(["iflag=nocache", "count=0", "status=none"]);
+        if !command.status()?.success() {
+            return Err("`dd` cannot empty the page cache".into());
+        }
+    }
+    Ok(())
 }
 
 fn loopback_bytes() -> Result<f64, Failure> {

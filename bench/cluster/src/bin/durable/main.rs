@@ -10,12 +10,9 @@
 //! | `state` | writes of a state of 100 kB |
 //! | `idle` | the CPU time and memory of an idle node |
 //! | `faults` | the slowest call during the kill of a leader, and a rolling restart |
-//! | `million` | the rate and memory with 1,000,000 keys, and the p99 during their checkpoints and scrubs |
-//! | `ten-million` | the same, and then with 10,000,000 keys |
 //! | `nodes` | 32 nodes with 64 shards: the idle cost, and the CPU time of a write |
-//! | `large` | `million`, then `faults` with those keys, then 100,000 reminders |
+//! | `large` | `faults` with 1,000,000 keys, then 100,000 reminders |
 //! | `snapshot` | a node loses a shard of more than 1 GiB, and gets it back under load |
-//! | `four-million` | writes to 4,000,000 keys, beside etcd with as many |
 //! | `split` | a shard of 1 GB splits under load |
 //! | `restart` | a node with 5 GB becomes ready after a graceful stop, and after a crash |
 //! | `chatter` | the bytes that an idle node sends to one peer, with 3 nodes and with 32 |
@@ -30,7 +27,7 @@
 //! | `follow` | the delay of a follower and of a consumer, and 1,000 idle followers |
 //! | `encoding` | writes beside those of a store that is held at version 1, whose states have no field names |
 //!
-//! The default is the rows from `one` to `faults`.
+//! The default is the rows from `one` to `faults`. The benchmark `scale` has the rates of a large store.
 
 mod archive;
 mod collections;
@@ -69,16 +66,14 @@ async fn main() -> Result<(), Failure> {
             "state" => scale::large_state(&options).await?,
             "idle" => Store::start(3, SHARDS).await?.idle().await,
             "faults" => faults::in_rounds(&options).await?,
-            "million" => drop(scale::many_keys(&options, &[1_000_000]).await?),
-            "ten-million" => drop(scale::many_keys(&options, &[1_000_000, 10_000_000]).await?),
             "nodes" => scale::many_nodes(&options).await?,
             "large" => {
-                let mut store = scale::many_keys(&options, &[100_000, 1_000_000]).await?;
+                let mut store = Store::start(3, SHARDS).await?;
+                store.create(0..1_000_000).await?;
                 faults::restarts(&mut store).await?;
                 scale::reminders(&store).await?;
             }
             "snapshot" => faults::empty_disks(&mut Store::start(3, 1).await?).await?,
-            "four-million" => rates::many_keys(&options).await?,
             "split" => growth::split().await?,
             "restart" => growth::restart().await?,
             "chatter" => growth::chatter().await?,
@@ -131,10 +126,7 @@ impl Options {
 }
 
 const DEFAULT_ROWS: [&str; 7] = ["one", "64", "512", "reads", "state", "idle", "faults"];
-const OTHER_ROWS: [&str; 13] = [
-    "million",
-    "four-million",
-    "ten-million",
+const OTHER_ROWS: [&str; 10] = [
     "nodes",
     "large",
     "snapshot",

@@ -38,22 +38,6 @@ pub async fn beside_etcd(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-pub async fn many_keys(options: &Options) -> Result<(), Failure> {
-    let ours = [("the default", Contender::store(Store::start(3, SHARDS).await?, MANY_KEYS).await?)];
-    let (peers, load) = (
-        start_peers(options, MANY_KEYS).await?,
-        Load { callers: CALLERS, keys: MANY_KEYS, command: Command::Add },
-    );
-    // Each round has whole checkpoints.
-    compare(
-        "4,000,000 keys",
-        [&ours, &peers],
-        load,
-        (options.rounds, options.round.max(Duration::from_secs(10))),
-    )
-    .await
-}
-
 async fn compare(
     title: &str,
     [ours, peers]: [&[(&str, Contender)]; 2],
@@ -168,4 +152,3 @@ const ROWS: [(&str, &str, usize, Command); 4] = [
     ("reads", "reads, 64 callers", CALLERS, Command::Read),
 ];
 const OBJECTS: usize = 256;
-const MANY_KEYS: usize = 4_000_000;

@@ -1,4 +1,4 @@
-//! Large states, and many keys, nodes and reminders.
+//! Large states, and many nodes and reminders.
 
 use std::time::Duration;
 
@@ -6,8 +6,7 @@ use clusterluck::host;
 use clusterluck_bench_cluster::counter::{Command, call};
 use clusterluck_bench_cluster::load::{Call, ROUND, Until, run};
 use clusterluck_bench_cluster::{CALLERS, Failure};
-use testkit::Process;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 
 use crate::store::{FILLERS, Load, Store};
 use crate::{KEYS, Options, SHARDS};
@@ -15,30 +14,6 @@ use crate::{KEYS, Options, SHARDS};
 pub async fn large_state(options: &Options) -> Result<(), Failure> {
     let load = Load { callers: 16, keys: FEW_KEYS, command: Command::Fill(100_000) };
     Store::start(3, SHARDS).await?.row("16 callers, a state of 100 kB", load, options).await.map(drop)
-}
-
-/// Grows one store to each of these numbers of keys.
-pub async fn many_keys(options: &Options, sizes: &[usize]) -> Result<Store, Failure> {
-    let store = Store::start(3, SHARDS).await?;
-    let scrubbing = Instant::now() + FIRST_SCRUB;
-    // Otherwise the median round would be one without a checkpoint.
-    let round = options.round.max(CHECKPOINT_PERIOD);
-    let options = &Options { rows: Vec::new(), rounds: options.rounds, round, released: None };
-    store.create(0..FEW_KEYS).await?;
-    let (few, mut created) = (store.row("64 callers, 256 keys", writes(FEW_KEYS), options).await?, FEW_KEYS);
-    println!("  p99: {:.1} × the median", few.p99.div_duration_f64(few.median));
-    for &keys in sizes {
-        store.create(std::mem::replace(&mut created, keys)..keys).await?;
-        sleep_until(scrubbing).await;
-        let many = store.row(&format!("64 callers, {keys} keys"), writes(keys), options).await?;
-        println!(
-            "  {:.2} of the rate at 256 keys; p99: {:.1} × the median; resident: {:?} MB",
-            many.per_second / few.per_second,
-            many.p99.div_duration_f64(many.median),
-            store.nodes.processes.iter().map(Process::resident_mb).collect::<Vec<_>>()
-        );
-    }
-    Ok(store)
 }
 
 pub async fn many_nodes(options: &Options) -> Result<(), Failure> {
@@ -73,6 +48,3 @@ fn writes(keys: usize) -> Load {
 }
 
 const FEW_KEYS: usize = 256;
-const CHECKPOINT_PERIOD: Duration = Duration::from_secs(5);
-/// After the start of a node. A pass over many keys outlasts their row.
-const FIRST_SCRUB: Duration = Duration::from_secs(60);

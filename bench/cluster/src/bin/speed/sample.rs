@@ -97,7 +97,7 @@ async fn transfers(client: &Client, callers: usize) -> Result<f64, Failure> {
     let accounts = client.durable::<Account>(account::KIND);
     let opened = accounts.clone();
     let open = move |call: Call| {
-        let deposit = opened.key(call.number.to_string()).deposit(1_000_000).timeout(PATIENCE);
+        let deposit = opened.key(call.number.to_string()).deposit(account::OPENING_BALANCE).timeout(PATIENCE);
         async { Ok(deposit.await?) }
     };
     load::run(FILLERS, Until::Calls(ACCOUNTS), open).await?;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use clusterluck::durable::DurableAddr;
 use clusterluck::{Client, host};
-use clusterluck_bench_cluster::account::{Account, AccountMethods, KIND, PLAIN_KIND};
+use clusterluck_bench_cluster::account::{Account, AccountMethods, KIND, OPENING_BALANCE, PLAIN_KIND};
 use clusterluck_bench_cluster::load::{self, Call, Figures, Until, run};
 use clusterluck_bench_cluster::nodes::{Layer, Nodes};
 use clusterluck_bench_cluster::{Failure, PATIENCE};
 use tokio::time::sleep;
 
-use crate::{ACCOUNTS, OPENING_BALANCE, ROUND};
+use crate::{ACCOUNTS, ROUND};
 
 pub struct Bank {
     nodes: Nodes,

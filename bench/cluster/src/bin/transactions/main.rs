@@ -1,22 +1,21 @@
 //! Measures transfers between two of 10,000 accounts: `cargo xtask bench transactions`.
 //!
 //! Three nodes run in processes of their own, and a client in this process calls them. Each row is beside plain writes to the same
-//! store, and beside [`postgres`]. Their rounds alternate, and a figure is that of the median round. A transfer that fails ends the
+//! store, and beside [`Postgres`]. Their rounds alternate, and a figure is that of the median round. A transfer that fails ends the
 //! run, and so does a wrong sum of all accounts.
 //!
 //! `cargo xtask bench durable --released` compares plain calls with those of the latest release.
 
 mod bank;
-mod postgres;
 
 use std::time::Duration;
 
 use clusterluck_bench_cluster::load::{self, Figures};
+use clusterluck_bench_cluster::pgbench::{Payee, Postgres};
 use clusterluck_bench_cluster::{CALLERS, Failure, nodes};
 use tokio::task::block_in_place;
 
 use crate::bank::{Bank, Work};
-use crate::postgres::Postgres;
 
 /// One table of the report.
 struct Group {
@@ -29,20 +28,14 @@ struct Group {
     clients: &'static [usize],
 }
 
-/// The account that a transfer pays into.
-#[derive(Clone, Copy, PartialEq)]
-enum Payee {
-    Random,
-    Contended,
-}
-
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     nodes::serve_if_node().await?;
     if let Some(argument) = std::env::args().nth(1) {
         return Err(format!("unexpected `{argument}`: this benchmark has no arguments").into());
     }
-    let postgres = Postgres::start().await.inspect_err(|why| println!("PostgreSQL is not measured: {why}"));
+    let postgres =
+        Postgres::start(ACCOUNTS).await.inspect_err(|why| println!("PostgreSQL is not measured: {why}"));
     let (postgres, mut bank) = (postgres.ok(), Bank::start().await?);
     load::print_header();
     let mut peer_rates = Vec::new();
@@ -73,7 +66,7 @@ impl Group {
             }
             let Some(postgres) = postgres else { continue };
             for (clients, rounds) in self.clients.iter().zip(&mut theirs) {
-                match block_in_place(|| postgres.round(self.theirs, *clients)) {
+                match block_in_place(|| postgres.round(self.theirs, *clients, ROUND)) {
                     Ok(figures) => rounds.push(figures),
                     Err(why) => println!("  a round of PostgreSQL with {clients} clients has failed: {why}"),
                 }
@@ -139,7 +132,5 @@ const GROUPS: [Group; 4] = [
     },
 ];
 const ACCOUNTS: usize = 10_000;
-/// No run overdraws it.
-const OPENING_BALANCE: u64 = 1_000_000;
 /// With it, the whole run takes less than three minutes.
 const ROUND: Duration = Duration::from_millis(1_500);
