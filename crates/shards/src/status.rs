@@ -47,9 +47,9 @@ pub struct ArchiveStatus {
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct DiskStatus {
-    /// The space that `state.redb` takes.
+    /// The space that the rows take: the sorted files and `state.redb`.
     pub used_bytes: u64,
-    /// An estimate of the part of it that is free for new rows.
+    /// An estimate of the part of it that is free, or holds deleted rows.
     pub reusable_bytes: u64,
     /// How often the scrub has read all files since they were opened.
     pub scrub_passes: u64,

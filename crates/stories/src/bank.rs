@@ -21,6 +21,8 @@ pub const STORY: Story = Story {
         "a snapshot has several pages",
         "a doubt is resolved",
         SCRUB,
+        "sorted files are merged",
+        "rows have moved from state.redb to a sorted file",
         REBUILD,
     ],
     storm: Duration::from_secs(30),

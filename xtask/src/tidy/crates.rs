@@ -11,6 +11,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("clusterluck-vclock", &[]),
     ("clusterluck-hashring", &[]),
     ("clusterluck-storage", &[]),
+    ("clusterluck-sorted", &["clusterluck-storage"]),
     ("clusterluck-macros", &[]),
     ("clusterluck-testkit", &[]),
     ("clusterluck-tier", &[]),
@@ -51,7 +52,13 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "clusterluck-shards",
-        &["clusterluck-storage", "clusterluck-netkernel", "clusterluck-consensus", "clusterluck-sim"],
+        &[
+            "clusterluck-storage",
+            "clusterluck-sorted",
+            "clusterluck-netkernel",
+            "clusterluck-consensus",
+            "clusterluck-sim",
+        ],
     ),
     (
         "clusterluck-durable",

@@ -28,7 +28,7 @@ async fn a_held_version_rises_after_a_restart_and_the_factor_falls_only_when_con
     ash.signal(Signal::TERM);
     assert!(ash.ended().await.0);
     let ash = start("ash", &ports[0], &[]).await;
-    eventually("the version has risen", async || shows(&ports[0], json!([4, []])).await).await;
+    eventually("the version has risen", async || shows(&ports[0], json!([5, []])).await).await;
 
     for (switch, grows) in [("on", true), ("off", false)] {
         assert_eq!(ash.data(&["durable", "grow", switch]).await, json!({"grows": grows}));

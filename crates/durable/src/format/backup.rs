@@ -21,7 +21,7 @@ pub(crate) const MAGIC: &[u8] = b"clusterluck durable backup\n";
 pub(crate) const FORMAT: u32 = 1;
 
 /// A backup's format is the version of its store. Format 2 adds values with field names, and the records after `End`. Formats 3 and 4
-/// have runs of workflows that the release before would misread, and format 4 has signatures.
+/// have runs of workflows that the release before would misread, and format 4 has signatures. Format 5 has the same records.
 pub(crate) const NEWEST_FORMAT: u32 = shards::STORE_VERSION;
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -26,7 +26,14 @@ pub(super) fn clear_verdict(folder: &Path) -> Result<(), FileError> {
 /// The state goes first and the log last, so a crash in between leaves a folder that still counts as damaged.
 pub(crate) fn set_aside(folder: &Path) -> Result<(), FileError> {
     let mut names = storage::list(folder)?;
-    names.retain(|name| name.starts_with("state.") || name.starts_with("journal."));
+    if names.iter().any(|name| name == STATE) {
+        // Sorted files have other names each time.
+        let earlier = names.iter().filter(|name| name.strip_suffix(SUFFIX).is_some_and(sorted::is_own_file));
+        storage::remove_files(&Vec::from_iter(earlier.map(|name| folder.join(name))))?;
+    }
+    names.retain(|name| {
+        name.starts_with("state.") || name.starts_with("journal.") || sorted::is_own_file(name)
+    });
     names.retain(|name| !name.ends_with(SUFFIX));
     names.sort_by_key(|name| (name != STATE, name == LOG));
     names

@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use netkernel::host::Limit;
-use redb::{ReadableTable, StorageError};
+use sorted::{Error, Order};
 
 use super::health::{Broken, Health};
-use super::layers::{Filter, Layer, Merge, Table, View, unreadable};
+use super::layers::{Filter, Layer, Merge, Table, View};
 use crate::format::rows::{self, BATCH_BYTES_MAX, Page, Span};
 use crate::sync::{assert_unlocked, locked};
 
@@ -227,38 +227,39 @@ impl Source {
             Wanted::Row(row) => self.read_row(&row),
             Wanted::Page(span, limit) => self.read_page(&span, limit),
         };
-        segment.map(Arc::new).map_err(|error| unreadable(&self.health, &error))
+        segment.map(Arc::new).map_err(|error| self.health.fail_rows(&error))
     }
 
-    fn read_row(&self, row: &[u8]) -> Result<Segment, StorageError> {
+    fn read_row(&self, row: &[u8]) -> Result<Segment, Error> {
         let row = Bytes::copy_from_slice(row);
-        let Some(value) = self.table.get(&row[..])? else {
+        let Some(value) = self.table.get(&row)? else {
             let until = [&row[..], &rows::END[..]].concat().into();
             return self.read_page(&Span::new(row, until), 0);
         };
         let mut segment = Segment::new(row.clone(), rows::after(&row));
-        segment.push(&row, value.value());
+        segment.push(&row, &value);
         Ok(segment)
     }
 
-    /// The segment reaches to the neighbouring rows. Most reads ask for a row that does not exist, and one gap answers many.
-    fn read_page(&self, span: &Span, limit: usize) -> Result<Segment, StorageError> {
-        let before = self.table.range(..&span.from[..])?.next_back().transpose()?;
-        let from = before.map_or_else(Bytes::new, |(key, _)| rows::after(key.value()));
-        let mut segment = Segment::new(from, span.until.clone().max(rows::END));
-        let mut bytes = 0;
-        for row in self.table.range(&span.from[..]..)? {
-            let (key, value) = row?;
+    /// The segment reaches to the neighbouring rows or tombstones. Most reads ask for a row that does not exist, and one gap answers many.
+    fn read_page(&self, span: &Span, limit: usize) -> Result<Segment, Error> {
+        let mut rows = self.table.scan(&span.from, &span.until, Order::Ascending)?;
+        let (mut segment, mut bytes) =
+            (Segment::new(rows.empty_from()?, span.until.clone().max(rows::END)), 0);
+        for row in &mut rows {
+            let row = row?;
             let is_needed = segment.rows.len() < limit && bytes < BATCH_BYTES_MAX;
-            let is_cheap = segment.bytes + value.value().len() <= CACHE_BYTES.get() / READ_AHEAD_SHARE;
-            if key.value() >= &span.until[..] || !(is_needed || is_cheap) {
-                segment.until = Bytes::copy_from_slice(key.value());
-                break;
+            let is_cheap = segment.bytes + row.value_bytes() <= CACHE_BYTES.get() / READ_AHEAD_SHARE;
+            if !(is_needed || is_cheap) {
+                return Ok(Segment { until: Bytes::copy_from_slice(row.key()), ..segment });
             }
-            bytes += key.value().len() + value.value().len();
-            segment.push(key.value(), value.value());
+            bytes += row.key().len() + row.value_bytes();
+            segment.push(row.key(), &row.value()?);
         }
-        Ok(segment)
+        Ok(Segment {
+            until: rows.next_key().map_or(segment.until.clone(), Bytes::copy_from_slice),
+            ..segment
+        })
     }
 }
 
@@ -318,7 +319,7 @@ impl fmt::Debug for Loader {
     }
 }
 
-/// It only saves the switch to another thread. The database and the operating system cache the pages.
+/// It only saves the switch to another thread. The operating system caches the files.
 const CACHE_BYTES: Limit = Limit::new("bytes of a leader's cache of rows", 1 << 20, 4 << 10);
 /// A read takes further rows of its span, up to this part of the cache.
 const READ_AHEAD_SHARE: usize = 64;

@@ -71,6 +71,10 @@ impl Health {
         self.fail(describe(error))
     }
 
+    pub(super) fn fail_rows(&self, error: &sorted::Error) -> Broken {
+        self.fail(describe_rows(error))
+    }
+
     pub(crate) fn check(&self) -> Result<(), Broken> {
         if self.failure.borrow().is_some() { Err(Broken) } else { Ok(()) }
     }
@@ -146,7 +150,7 @@ impl Health {
         self.readers
             .run(self.reads.track(work))
             .await
-            .map_err(|_| self.fail("a read of state.redb was aborted"))?
+            .map_err(|_| self.fail("a read of a row was aborted"))?
     }
 }
 
@@ -154,6 +158,15 @@ impl Health {
 pub(super) fn describe(error: &DatabaseError) -> String {
     match error {
         DatabaseError::Io(file) => format!("{file}: {}", file.source),
+        error => error.to_string(),
+    }
+}
+
+/// Like [`describe`], for sorted files.
+pub(super) fn describe_rows(error: &sorted::Error) -> String {
+    match error {
+        sorted::Error::File(file) => format!("{file}: {}", file.source),
+        sorted::Error::Base(error) => format!("cannot read state.redb: {error}"),
         error => error.to_string(),
     }
 }

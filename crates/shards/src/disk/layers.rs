@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use redb::{ReadOnlyTable, ReadableTable};
 use serde::de::DeserializeOwned;
+use sorted::{Order, Stack};
 
 use super::cache::{Segments, Source};
 use super::health::{Broken, Health};
@@ -19,8 +19,8 @@ pub(crate) type Layer = BTreeMap<Bytes, Option<Bytes>>;
 /// Whether a row is shown.
 pub(crate) type Filter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-/// The rows of one replica in one read transaction.
-pub(crate) type Table = Arc<ReadOnlyTable<&'static [u8], &'static [u8]>>;
+/// The rows of one replica on the disk, at one checkpoint.
+pub(crate) type Table = Arc<Stack>;
 
 /// The rows of a shard at one position of its log. A clone is a snapshot.
 ///
@@ -154,8 +154,7 @@ impl fmt::Debug for Lookup {
 }
 
 fn stored(table: &Table, row: &[u8], health: &Health) -> Result<Option<Bytes>, Broken> {
-    let value = table.get(row).map_err(|error| unreadable(health, &error))?;
-    Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
+    table.get(row).map_err(|error| health.fail_rows(&error))
 }
 
 /// A page of rows as they were at one moment. What is not in memory has yet to be read from the disk.
@@ -202,16 +201,7 @@ impl Reading {
     pub(crate) fn finish(self) -> Result<Page, Broken> {
         assert_unlocked();
         let Self { mut merge, table, health, filter } = self;
-        let span = merge.begin_layer();
-        if !span.is_empty() {
-            let rows = table.range(&span.from[..]..&span.until[..]);
-            for row in span.ordered(rows.map_err(|error| unreadable(&health, &error))?) {
-                let (key, value) = row.map_err(|error| unreadable(&health, &error))?;
-                if !merge.add(key.value(), Some(value.value())) {
-                    break;
-                }
-            }
-        }
+        merge.underlay_table(&table).map_err(|error| health.fail_rows(&error))?;
         Ok(merge.finish_with(filter.as_ref()))
     }
 }
@@ -220,10 +210,6 @@ impl fmt::Debug for Reading {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Reading").finish_non_exhaustive()
     }
-}
-
-pub(super) fn unreadable(health: &Health, error: &redb::StorageError) -> Broken {
-    health.fail(format_args!("cannot read state.redb: {error}"))
 }
 
 /// Merges layers from the top down. Each is read up to the limit, and the page ends where the first of them was cut off.
@@ -278,6 +264,22 @@ impl Merge {
                 break;
             }
         }
+    }
+
+    fn underlay_table(&mut self, table: &Stack) -> Result<(), sorted::Error> {
+        let span = self.begin_layer();
+        if span.is_empty() {
+            return Ok(());
+        }
+        let order = if span.is_reverse { Order::Descending } else { Order::Ascending };
+        for row in table.scan(&span.from, &span.until, order)? {
+            let row = row?;
+            // A large value is read only if the page takes it.
+            if !(self.admits(row.key()) && self.add(row.key(), Some(&row.value()?))) {
+                break;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn finish_with(self, filter: Option<&Filter>) -> Page {

@@ -23,7 +23,7 @@ pub(crate) struct Rows(Mutex<Current>);
 struct Current {
     view: View,
     applied: Applied,
-    /// What `state.redb` holds.
+    /// What the last checkpoint has stored.
     stored: Head,
     /// The index of the last marker of an audit and the rows at that entry, until they are hashed.
     marked: Option<(u64, View)>,
@@ -111,7 +111,7 @@ impl Rows {
         Some(Arc::clone(&pin.view))
     }
 
-    /// Drops this pin, and those whose reader has vanished. They keep redb from reusing pages.
+    /// Drops this pin, and those whose reader has vanished. They keep replaced rows on the disk.
     pub(crate) fn unpin(&self, id: Option<u64>) {
         locked(&self.0).pins.retain(|pin| Some(pin.id) != id && pin.used.elapsed() < PIN_LIFE);
     }
@@ -142,7 +142,7 @@ impl Rows {
         (Head { applied: applied.clone(), ..stored.clone() }, Arc::clone(&view.frozen))
     }
 
-    /// Ends a checkpoint, or moves to a newer read transaction so that redb can reuse the pages of the old one.
+    /// Ends a checkpoint, or moves to a newer commit with the same rows.
     pub(super) fn thaw(&self, stored: Head, table: Table) {
         let mut current = locked(&self.0);
         (current.view.table, current.stored) = (table, stored);

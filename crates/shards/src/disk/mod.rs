@@ -1,27 +1,35 @@
 //! The folder `durable` of a node, with one journal and one state for all of its replicas.
 //!
-//! The journal takes each Raft entry before it is acknowledged. `state.redb` takes the changed rows at a checkpoint. A restart
-//! begins with the state and replays the journal. Every write to the state flushes the journal first, so the journal is never the
-//! older of the two.
+//! The journal takes each Raft entry before it is acknowledged. A checkpoint writes each replica's changed rows into a sorted file,
+//! and commits the lists of those files to `state.redb`. Below version 5 of the store, that database takes the rows themselves. A
+//! restart begins with the state and replays the journal. Every write to the state flushes the journal first, so the journal is
+//! never the older of the two.
 //!
 //! The methods of [`Disk`] block, unless they only read memory.
 
 mod aside;
+mod base;
 mod cache;
 mod health;
 mod journal;
 mod layers;
 mod log;
 mod machine;
+mod merge_plan;
+mod merges;
 mod open;
 mod pressure;
 mod readers;
 mod restore;
 mod room;
 mod scrub;
+#[cfg(test)]
+mod sorted_tests;
 mod space;
+mod staging;
 mod state;
 mod state_file;
+mod tables;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -32,11 +40,11 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
 use consensus::Applied;
 use netkernel::host::Limit;
 use redb::WriteTransaction;
 use storage::Checksums;
+use tokio::sync::Notify;
 
 pub(crate) use self::aside::{condemn, set_aside};
 pub use self::cache::{Loader, Unread};
@@ -46,15 +54,18 @@ pub(crate) use self::layers::{Filter, Layer, View};
 pub use self::layers::{Lookup, Reading};
 use self::log::ReplicaLog;
 pub(crate) use self::machine::{Changes, Image, Machine, Rows};
+pub(crate) use self::merge_plan::ERASURE_PERIOD;
+use self::merges::Merges;
 pub(crate) use self::open::{folder_in, has_files};
 pub(crate) use self::restore::NewFiles;
 pub use self::restore::{NotFounded, Restoring, found};
-use self::room::Room;
+use self::room::{FileUsage, Room};
 use self::scrub::Scrub;
 pub(crate) use self::state::{FoldersSeen, Head};
 use self::state::{Growth, Meta};
 pub(crate) use self::state_file::Rewrite;
 use self::state_file::StateFile;
+use self::tables::Tables;
 use crate::format::rows::Write;
 use crate::format::{Folder, ShardId, StoreInfo, VERSION};
 use crate::sync::locked;
@@ -62,6 +73,12 @@ use crate::sync::locked;
 pub(crate) struct Disk {
     /// This lock serialises all writes to `state.redb`.
     contents: Mutex<Contents>,
+    /// Take it before `contents`.
+    merges: Mutex<Merges>,
+    /// The unfinished files of arriving snapshots, by table. Take it after `contents`.
+    staged: Mutex<BTreeMap<u64, sorted::Writer>>,
+    /// A merge may be due.
+    pub(crate) committed: Notify,
     /// A copy, for readers that must not wait for a commit.
     identity: Mutex<(Folder, Option<StoreInfo>)>,
     /// The newest folder that each member has shown. It is stored with each commit.
@@ -83,16 +100,20 @@ struct Contents {
     meta: Meta,
     rows: BTreeMap<ShardId, Arc<Rows>>,
     file: StateFile,
+    tables: Tables,
+    /// The tables of `state.redb` whose rows a sorted file has taken over, with the size of that file.
+    merged_bases: Vec<(u64, u64)>,
 }
 
 impl Contents {
-    /// Follows every commit. While a replica reads an older one, redb reuses no page, and the file grows.
-    fn move_readers(&mut self) -> Result<(), Broken> {
-        for (shard, rows) in &self.rows {
-            let head = &self.meta.heads[shard];
-            rows.thaw(head.clone(), self.file.table(head.table)?);
-        }
-        Ok(())
+    fn table(&mut self, number: u64) -> Result<layers::Table, Broken> {
+        self.tables.get(number, &mut self.file)
+    }
+
+    fn file_usage(&self) -> FileUsage {
+        let mut usage = self.tables.usage();
+        usage.replaced_bytes += self.merged_bases.iter().map(|(_, bytes)| bytes).sum::<u64>();
+        usage
     }
 }
 
@@ -115,15 +136,20 @@ impl Disk {
         self.version.load(Ordering::Relaxed)
     }
 
+    /// Whether checkpoints write sorted files.
+    pub(crate) fn has_sorted_files(&self) -> bool {
+        self.version() >= SORTED_VERSION
+    }
+
     /// Commits the files to a later version of the store. That cannot be undone.
     pub(crate) fn upgrade(&self, version: u32) -> Result<(), Broken> {
         assert!((self.version() + 1..=VERSION).contains(&version), "the version only rises");
         let mut contents = locked(&self.contents);
         self.health.check()?;
         contents.file.commit(|write| state::write_format(write, version + 1).map(|()| Growth(0)))?;
-        contents.move_readers()?;
-        drop(contents);
+        self.follow_commit(&mut contents)?;
         self.version.store(version, Ordering::Relaxed);
+        drop(contents);
         self.drain_journal(false).map(drop)
     }
 
@@ -177,9 +203,8 @@ impl Disk {
             );
         }
         let rows = Layer::from_iter(rows.iter().cloned());
-        self.commit(contents, |write| {
-            heads.values().map(|head| state::write_rows(write, head.table, borrowed(&rows))).sum()
-        })?;
+        heads.values().try_for_each(|head| self.finish_staging(contents, head.table))?;
+        self.store_rows(contents, &Vec::from_iter(heads.values().map(|head| (head.table, &rows))))?;
         heads.into_iter().map(|(shard, head)| self.load(contents, shard, head)).collect()
     }
 
@@ -189,7 +214,7 @@ impl Disk {
         shard: ShardId,
         head: Head,
     ) -> Result<Machine, Broken> {
-        let table = contents.file.table(head.table)?;
+        let table = contents.table(head.table)?;
         let log = Arc::new(ReplicaLog::load(&self.journal, head.id, &head.applied)?);
         let rows = Arc::new(Rows::new(head, table, self.health.clone()));
         contents.rows.insert(shard, Arc::clone(&rows));
@@ -201,7 +226,7 @@ impl Disk {
         let mut contents = locked(&self.contents);
         contents.rows.remove(&shard);
         let Some(head) = contents.meta.heads.remove(&shard) else { return Ok(()) };
-        self.commit(&mut contents, |write| state::delete_rows(write, head.table))?;
+        self.delete_table(&mut contents, head.table)?;
         // Only now: a crash must not leave a replica that has forgotten its vote.
         self.journal.push(head.id, None, None);
         Ok(())
@@ -213,24 +238,9 @@ impl Disk {
         let (old, changes) = contents.rows.remove(&shard).expect("the caller has found the replica").freeze();
         let head = Head { table: old.table, ..head };
         contents.meta.heads.insert(shard, head.clone());
-        self.commit(&mut contents, |write| state::write_rows(write, head.table, borrowed(&changes)))?;
+        self.store_rows(&mut contents, &[(head.table, &changes)])?;
         self.journal.push(old.id, None, None);
         self.load(&mut contents, shard, head)
-    }
-
-    /// Adds rows to the table of a snapshot that is arriving.
-    pub(crate) fn stage(&self, table: u64, rows: &[(Bytes, Bytes)]) -> Result<(), Broken> {
-        let rows = rows.iter().map(|(key, value)| (&key[..], Some(&value[..])));
-        self.commit(&mut locked(&self.contents), |write| state::write_rows(write, table, rows.clone()))
-    }
-
-    /// Deletes a staged table, unless it was installed.
-    pub(crate) fn unstage(&self, table: u64) -> Result<(), Broken> {
-        let mut contents = locked(&self.contents);
-        if contents.meta.heads.values().any(|head| head.table == table) {
-            return Ok(());
-        }
-        self.commit(&mut contents, |write| state::delete_rows(write, table))
     }
 
     /// Replaces a replica's rows with a staged table.
@@ -239,19 +249,20 @@ impl Disk {
         if !contents.rows.get(&shard).is_some_and(|current| Arc::ptr_eq(current, rows)) {
             return Err(Broken);
         }
-        let staged = contents.file.table(table)?;
+        self.finish_staging(&mut contents, table)?;
         let old = rows.stored();
         let head = Head { table, applied, ..old };
         contents.meta.heads.insert(shard, head.clone());
         contents.rows.remove(&shard);
-        self.commit(&mut contents, |write| state::delete_rows(write, old.table))?;
-        rows.replace(head, staged);
+        self.delete_table(&mut contents, old.table)?;
+        rows.replace(head, contents.table(table)?);
         contents.rows.insert(shard, Arc::clone(rows));
         Ok(())
     }
 
     /// Stores all that the replicas have applied.
     pub(crate) fn checkpoint(&self) -> Result<(), Broken> {
+        self.catch_up_with_merges()?;
         let mut contents = locked(&self.contents);
         self.health.check()?;
         self.unsaved.store(0, Ordering::Relaxed);
@@ -261,17 +272,14 @@ impl Disk {
             return Ok(());
         }
         contents.meta.heads.extend(frozen.iter().map(|(shard, (head, _))| (*shard, head.clone())));
-        self.commit(&mut contents, |write| {
-            frozen
-                .iter()
-                .map(|(_, (head, changes))| state::write_rows(write, head.table, borrowed(changes)))
-                .sum()
-        })
+        let changes = frozen.iter().map(|(_, (head, changes))| (head.table, &**changes));
+        self.store_rows(&mut contents, &Vec::from_iter(changes))
     }
 
     /// Shortens the next start. All replicas have stopped.
     pub(crate) fn close(&self) -> Result<(), Broken> {
         self.checkpoint()?;
+        self.discard_merges()?;
         self.drain_journal(true)?;
         locked(&self.contents).file.close();
         Ok(())
@@ -284,24 +292,61 @@ impl Disk {
         contents
             .file
             .commit(|write| state::write_seen(write, &mut locked(&self.seen)).map(|()| Growth(0)))?;
-        contents.move_readers()
+        self.follow_commit(&mut contents)
     }
 
-    /// Commits `work` together with the meta data, and moves all readers to the new transaction.
+    /// Commits changes to the rows of tables.
+    fn store_rows(&self, contents: &mut Contents, changes: &[(u64, &Layer)]) -> Result<(), Broken> {
+        if !self.has_sorted_files() {
+            return self.commit(contents, |write| {
+                changes.iter().map(|(table, rows)| state::write_rows(write, *table, borrowed(rows))).sum()
+            });
+        }
+        self.health.check()?;
+        for (table, rows) in changes {
+            let stack = contents.table(*table)?;
+            contents.tables.write(*table, &stack, rows).map_err(|error| self.health.fail_rows(&error))?;
+        }
+        self.commit(contents, |_| Ok(Growth(0)))
+    }
+
+    fn delete_table(&self, contents: &mut Contents, table: u64) -> Result<(), Broken> {
+        contents.tables.remove(table);
+        self.commit(contents, |write| state::delete_rows(write, table))
+    }
+
+    /// Commits `work` together with the meta data and the lists of files.
     fn commit(
         &self,
         contents: &mut Contents,
         work: impl Fn(&WriteTransaction) -> Result<Growth, redb::Error>,
     ) -> Result<(), Broken> {
         self.journal.flush()?;
+        let lists = contents.tables.prepare_commit().map_err(|error| self.health.fail_rows(&error))?;
         contents.meta.folder.commits += 1;
         contents.file.commit(|write| {
             state::write_meta(write, &contents.meta)?;
             state::write_seen(write, &mut locked(&self.seen))?;
+            state::write_lists(write, &lists)?;
             work(write)
         })?;
-        contents.move_readers()?;
+        contents.tables.committed();
+        self.follow_commit(contents)?;
         *locked(&self.identity) = (contents.meta.folder, contents.meta.store);
+        Ok(())
+    }
+
+    /// Moves all readers to the last commit. While one reads an older commit, redb reuses no page, and no replaced file is removed.
+    fn follow_commit(&self, contents: &mut Contents) -> Result<(), Broken> {
+        let Contents { meta, rows, file, tables, .. } = &mut *contents;
+        tables.forget_bases(self.has_sorted_files());
+        for (shard, head) in &meta.heads {
+            let table = tables.get(head.table, file)?;
+            rows.get(shard).into_iter().for_each(|rows| rows.thaw(head.clone(), Arc::clone(&table)));
+        }
+        self.scrub.follow_files(tables.files());
+        self.room.set_files(contents.file_usage());
+        self.committed.notify_one();
         Ok(())
     }
 
@@ -323,5 +368,6 @@ fn borrowed(layer: &Layer) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
     layer.iter().map(|(key, value)| (&key[..], value.as_deref()))
 }
 
+const SORTED_VERSION: u32 = 5;
 /// A restart replays at most this much.
 const CHECKPOINT_PERIOD: Limit = Limit::new("ms between checkpoints", 5_000, 250);

@@ -8,11 +8,13 @@ use std::sync::{Arc, Mutex};
 use netkernel::{NodeId, host};
 use redb::{Database, ReadableDatabase};
 use storage::{DatabaseError, DatabaseFile, WriteAheadLog};
+use tokio::sync::Notify;
 
 use super::aside::CONDEMNED;
-use super::health::describe;
+use super::health::{describe, describe_rows};
 use super::journal::{self, Journal, LOG_BYTES_MIN, LogFile};
 use super::state::{self, CURRENT_FORMAT, Meta};
+use super::tables::Tables;
 use super::{Broken, Contents, Disk, Health, Machine, Room, Scrub, StateFile, aside};
 use crate::error::OpenError;
 use crate::format::{Folder, VERSION};
@@ -38,6 +40,8 @@ impl Disk {
             aside::remove(folder);
         }
         let Databases { journal, file, database, format, meta } = open_databases(folder, node)?;
+        // This comes first, because the files of a merge that was killed may fill the volume.
+        let tables = open_tables(folder, &file, &database)?;
         let database = make_room(folder, &room, &file, database).map_err(|error| unusable(folder, &error))?;
         let scrubber = |file: &DatabaseFile| {
             file.grow_sparsely();
@@ -49,7 +53,16 @@ impl Disk {
         let file = StateFile::new(file, database, health.clone(), Arc::clone(&room));
         let disk = Arc::new(Self {
             identity: Mutex::new((meta.folder, meta.store)),
-            contents: Mutex::new(Contents { meta, rows: BTreeMap::new(), file }),
+            contents: Mutex::new(Contents {
+                meta,
+                rows: BTreeMap::new(),
+                file,
+                tables,
+                merged_bases: Vec::new(),
+            }),
+            merges: Mutex::default(),
+            staged: Mutex::default(),
+            committed: Notify::new(),
             seen: Mutex::default(),
             path: folder.to_owned(),
             room,
@@ -77,6 +90,7 @@ impl Disk {
             state::write_owner(write, node)?;
             state::delete_orphans(write, &meta)
         })?;
+        self.follow_commit(&mut contents)?;
         meta.heads.into_iter().map(|(shard, head)| self.load(&mut contents, shard, head)).collect()
     }
 }
@@ -127,6 +141,19 @@ fn open_databases(folder: &Path, node: &NodeId) -> Result<Databases, OpenError> 
         return Err(damaged(folder, format!("{JOURNAL} does not belong to {STATE}")));
     }
     Ok(Databases { journal, file, database, format, meta })
+}
+
+fn open_tables(folder: &Path, file: &DatabaseFile, database: &Database) -> Result<Tables, OpenError> {
+    let read = database.begin_read().map_err(redb::Error::from);
+    let lists = read
+        .and_then(|read| state::read_lists(&read))
+        .map_err(|error| unusable(folder, &file.classify(error)))?;
+    let lists = lists.into_iter().flatten().map(|(table, list)| Ok((table, postcard::from_bytes(&list)?)));
+    let malformed = |error: postcard::Error| damaged(folder, format!("{STATE} is damaged ({error})"));
+    Tables::open(folder, lists.collect::<Result<_, _>>().map_err(malformed)?).map_err(|error| match error {
+        sorted::Error::Damaged { .. } => damaged(folder, error.to_string()),
+        error => OpenError::Disk { reason: describe_rows(&error) },
+    })
 }
 
 /// Compacts the state if its free pages are the only space that is left. No replica reads it yet.

@@ -7,7 +7,8 @@
 //!             free pages; then Low
 //! ```
 //!
-//! Deletes work in the reserve: redb copies a page before it frees one.
+//! Deletes work in the reserve: redb copies a page before it frees one, and a sorted file first needs its tombstones. The reserve
+//! also has room for a merge of the largest table, which is what frees their space.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,19 +27,41 @@ pub(crate) struct Room {
     pub(crate) changed: Notify,
 }
 
-/// The volume, and `state.redb` on it.
+/// The volume, and the rows on it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Usage {
     /// `None` where it cannot be measured. Commits then find out by failing.
     volume: Option<Volume>,
     is_full: bool,
-    pub(crate) used_bytes: u64,
+    files: FileUsage,
+    merges: MergeUsage,
+    /// The size of `state.redb`.
+    pub(super) used_bytes: u64,
     /// The free pages within `used_bytes`. Between two counts the sizes of rows stand in for those of pages.
-    pub(crate) reusable_bytes: u64,
+    pub(super) reusable_bytes: u64,
     /// What the rows have lost since the pages were last counted.
     uncounted_bytes: u64,
     /// Whether rows were deleted since the file was opened.
     has_shrunk: bool,
+}
+
+/// The sorted files.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct FileUsage {
+    pub(super) listed_bytes: u64,
+    /// The deleted rows within `listed_bytes`.
+    pub(super) hidden_bytes: u64,
+    /// Files that only wait for their last reader.
+    pub(super) replaced_bytes: u64,
+    /// What a whole merge of the largest table writes.
+    pub(super) merge_bytes: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct MergeUsage {
+    /// The unfinished results. Each is about to replace at least as much.
+    pub(super) written_bytes: u64,
+    pub(super) lacks_room: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -98,6 +121,20 @@ impl Room {
         self.changed.notify_one();
     }
 
+    pub(super) fn set_files(&self, files: FileUsage) {
+        let earlier = std::mem::replace(&mut locked(&self.usage).files, files);
+        if earlier.replaced_bytes != files.replaced_bytes {
+            self.changed.notify_one();
+        }
+    }
+
+    pub(super) fn set_merges(&self, merges: MergeUsage) {
+        let earlier = std::mem::replace(&mut locked(&self.usage).merges, merges);
+        if earlier.written_bytes != merges.written_bytes {
+            self.changed.notify_one();
+        }
+    }
+
     /// The pages in use take `live_bytes`.
     pub(super) fn counted(&self, used_bytes: u64, live_bytes: u64) {
         let mut usage = locked(&self.usage);
@@ -119,7 +156,8 @@ impl Usage {
         if self.is_full {
             return Some(Problem::DiskFull { available_bytes });
         }
-        let is_low = lacks_room || available_bytes + self.reusable_bytes < volume.warning_bytes();
+        let is_low =
+            lacks_room || self.merges.lacks_room || self.spare_bytes(volume) < volume.warning_bytes();
         is_low.then_some(Problem::DiskLow { available_bytes })
     }
 
@@ -133,21 +171,30 @@ impl Usage {
         self.fits(0) && self.fits((2 * bytes + self.margin_bytes()).saturating_sub(self.reusable_bytes))
     }
 
-    /// About the size of the largest snapshot that [fits](Self::takes_snapshot_page).
-    pub(crate) fn snapshot_room_bytes(self) -> u64 {
+    /// About the size of the largest new replica whose snapshot [fits](Self::takes_snapshot_page), and that leaves room for merges.
+    pub(crate) fn replica_room_bytes(self) -> u64 {
         let Some(volume) = self.volume else { return u64::MAX };
         let above_floor = volume.available_bytes.checked_sub(volume.floor_bytes());
-        above_floor.map_or(0, |bytes| (bytes + self.reusable_bytes).saturating_sub(self.margin_bytes()) / 2)
+        let snapshot_bytes = above_floor
+            .map_or(0, |bytes| (bytes + self.reusable_bytes).saturating_sub(self.margin_bytes()) / 2);
+        snapshot_bytes
+            .min(self.spare_bytes(volume).saturating_sub(volume.reserve_bytes() + self.margin_bytes()))
+    }
+
+    /// Whether a merge may write this much. It may go below the floor, because it is the way out of a full volume.
+    pub(super) fn takes_merge(self, bytes: u64) -> bool {
+        self.volume.is_none_or(|volume| volume.available_bytes >= bytes + volume.floor_bytes() / 2)
     }
 
     /// A count reads all rows, so it waits until a part of them has been deleted.
     pub(crate) fn needs_count(self) -> bool {
-        self.uncounted_bytes >= (self.live_bytes() / 8).max(COUNT_BYTES_MIN)
+        self.uncounted_bytes >= (self.state_live_bytes() / 8).max(COUNT_BYTES_MIN)
     }
 
     /// Whether copying the rows to a new file is worth it, and the copy fits.
     pub(crate) fn needs_rewrite(self) -> bool {
-        self.reusable_bytes >= self.live_bytes().max(REWRITE_BYTES_MIN) && self.fits(self.live_bytes())
+        self.reusable_bytes >= self.state_live_bytes().max(REWRITE_BYTES_MIN)
+            && self.fits(self.state_live_bytes())
     }
 
     /// Whether the volume takes `bytes` above its floor.
@@ -171,16 +218,37 @@ impl Usage {
         self.volume.filter(|_| self.is_full).map_or(0, |volume| volume.reserve_bytes() / 8)
     }
 
+    /// The space that the rows take, and how much of it is free or deleted.
+    pub(crate) fn rows_bytes(self) -> (u64, u64) {
+        let FileUsage { listed_bytes, hidden_bytes, replaced_bytes, .. } = self.files;
+        (self.used_bytes + listed_bytes + replaced_bytes, self.reusable_bytes + hidden_bytes + replaced_bytes)
+    }
+
     pub(crate) fn live_bytes(self) -> u64 {
+        let (used_bytes, free_bytes) = self.rows_bytes();
+        used_bytes - free_bytes
+    }
+
+    /// Whether copying `state.redb` is quick, and fits.
+    pub(crate) fn has_small_state(self) -> bool {
+        self.state_live_bytes() < SMALL_STATE_BYTES_MAX && self.fits(self.state_live_bytes())
+    }
+
+    pub(super) fn state_live_bytes(self) -> u64 {
         self.used_bytes - self.reusable_bytes
+    }
+
+    /// What the rows can grow by, if the largest table is still to be merged. Space that is about to be freed counts.
+    fn spare_bytes(self, volume: Volume) -> u64 {
+        let returning_bytes = self.reusable_bytes + self.files.replaced_bytes + self.merges.written_bytes;
+        (volume.available_bytes + returning_bytes).saturating_sub(self.files.merge_bytes)
     }
 
     fn set_volume(&mut self, volume: Option<Volume>) {
         self.volume = volume;
         self.is_full = volume.is_some_and(|volume| {
             let margin_bytes = self.margin_bytes();
-            !self.fits(margin_bytes)
-                || volume.available_bytes + self.reusable_bytes < volume.reserve_bytes() + margin_bytes
+            !self.fits(margin_bytes) || self.spare_bytes(volume) < volume.reserve_bytes() + margin_bytes
         });
     }
 }
@@ -211,5 +279,6 @@ const RESERVE_BYTES_MAX: u64 = 256 << 20;
 const LOG_BYTES_MIN: u64 = 2 << 20;
 const WARNING_BYTES_MAX: u64 = 4 << 30;
 const COUNT_BYTES_MIN: u64 = 512 << 10;
+const SMALL_STATE_BYTES_MAX: u64 = 16 << 20;
 /// Less is not worth a new file.
 const REWRITE_BYTES_MIN: u64 = 2 << 20;

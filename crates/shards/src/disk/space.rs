@@ -2,9 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
+use netkernel::host::Limit;
+
 use super::open::STATE;
 use super::state_file::Rewrite;
-use super::{Broken, Disk, aside, state};
+use super::{Broken, Disk, aside, state, tables};
 use crate::sync::locked;
 
 impl Disk {
@@ -34,6 +36,33 @@ impl Disk {
             .map_err(|error| self.health.fail(format_args!("cannot read {STATE}: {error}")))
     }
 
+    /// The space that deleting a table frees. It may read as much as [`count_pages`](Self::count_pages).
+    pub(crate) fn table_bytes(&self, table: u64) -> Result<u64, Broken> {
+        let file_bytes =
+            locked(&self.contents).tables.find(table).map_or(0, |listed| tables::size(listed.stack.files()));
+        Ok(file_bytes + self.count_pages(table)?)
+    }
+
+    /// Deletes some rows of `state.redb` that a sorted file has taken over. Returns false if none were left. No rewrite may be running.
+    pub(crate) fn delete_merged_rows(&self) -> Result<bool, Broken> {
+        let contents = &mut *locked(&self.contents);
+        self.health.check()?;
+        let Some(&(table, _)) = contents.merged_bases.last() else { return Ok(false) };
+        contents.file.commit(|write| state::delete_first_rows(write, table, DELETION_BYTES.get()))?;
+        if contents.file.read(|read| state::read_rows(read, table))?.is_none() {
+            contents.merged_bases.pop();
+        }
+        self.follow_commit(contents).map(|()| true)
+    }
+
+    /// Replaces both files of the journal, which keep old entries in their free space. A lagging replica may prevent that.
+    pub(crate) fn renew_journal(&self) -> Result<(), Broken> {
+        if let Some(scrubber) = self.journal.renew()? {
+            self.scrub.follow_journal(scrubber);
+        }
+        Ok(())
+    }
+
     pub(crate) fn counted(&self, live_bytes: u64) -> Result<(), Broken> {
         self.room.counted(locked(&self.contents).file.used_bytes()?, live_bytes);
         Ok(())
@@ -45,7 +74,7 @@ impl Disk {
         self.health.check()?;
         let step = contents.file.rewrite(is_first_step)?;
         if step == Rewrite::Done {
-            contents.move_readers()?;
+            self.follow_commit(&mut contents)?;
             self.scrub.follow(contents.file.scrubber()?);
         }
         Ok(step)
@@ -56,3 +85,5 @@ impl Disk {
         locked(&self.contents).file.close_replaced()
     }
 }
+
+const DELETION_BYTES: Limit = Limit::new("bytes of a step that empties a table of state.redb", 4 << 20, 256);

@@ -1,8 +1,7 @@
-//! The format of `state.redb`: one table of rows for each replica, and the heads that name those tables.
+//! The format of `state.redb`: the heads that name each replica's table, and the rows or the list of files of each table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Sum;
-use std::sync::Arc;
 
 use consensus::{Applied, Membership, Position, ReplicaId, Term};
 use netkernel::{NodeId, host};
@@ -12,7 +11,7 @@ use redb::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::layers::Table;
+use super::base::BaseTable;
 use crate::format::rows::BATCH_BYTES_MAX;
 use crate::format::{Folder, ShardId, StoreInfo, encode};
 
@@ -20,6 +19,7 @@ const FORMAT: TableDefinition<'_, (), u32> = TableDefinition::new("format");
 const META: TableDefinition<'_, (), &[u8]> = TableDefinition::new("meta");
 const SEEN: TableDefinition<'_, (), &[u8]> = TableDefinition::new("seen");
 const OWNER: TableDefinition<'_, (), &str> = TableDefinition::new("owner");
+const LISTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("files");
 const ROWS_PREFIX: &str = "rows ";
 /// How many folders of one member are remembered. They travel in every heartbeat to it.
 const FOLDERS_MAX: usize = 4;
@@ -32,6 +32,8 @@ const FOLDERS_MAX: usize = 4;
 /// | 2 | those of release 0.1.2 |
 /// | 3 | `journal.wal` has a checksum for each sector |
 /// | 4 | the same files, whose rows release 0.1.3 would misread |
+/// | 5 | the same files, whose rows release 0.1.4 would misread |
+/// | 6 | sorted files, which lie over the tables of rows |
 pub(super) const CURRENT_FORMAT: u32 = 2;
 const _: () = assert!(CURRENT_FORMAT == crate::format::rows::FORMAT);
 
@@ -107,6 +109,15 @@ impl Head {
     }
 }
 
+/// The sorted files of one table.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct FileList {
+    /// The newest first.
+    pub(super) ids: Vec<u64>,
+    /// The time of day since which it may have replaced or deleted rows in an older layer.
+    pub(super) unmerged_since_ms: Option<u64>,
+}
+
 /// By how many bytes a transaction has changed the size of the rows.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Growth(pub(super) i64);
@@ -138,6 +149,7 @@ enum Content {
         meta: Vec<u8>,
         seen: Option<Vec<u8>>,
         owner: Option<String>,
+        lists: Option<BTreeMap<u64, Vec<u8>>>,
     },
 }
 
@@ -150,6 +162,7 @@ impl Part {
                 meta: read_meta(read)?,
                 seen: read_seen(read)?,
                 owner: read_owner(read)?,
+                lists: read_lists(read)?,
             };
             return Ok(Self { content, next: None });
         };
@@ -173,7 +186,7 @@ impl Part {
             Content::Rows(table, rows) => {
                 write_rows(write, *table, rows.iter().map(|(key, value)| (&key[..], Some(&value[..]))))?;
             }
-            Content::Rest { format, meta, seen, owner } => {
+            Content::Rest { format, meta, seen, owner, lists } => {
                 write_format(write, *format)?;
                 write.open_table(META)?.insert((), &meta[..])?;
                 if let Some(seen) = seen {
@@ -181,6 +194,10 @@ impl Part {
                 }
                 if let Some(owner) = owner {
                     write.open_table(OWNER)?.insert((), owner.as_str())?;
+                }
+                if let Some(lists) = lists {
+                    let mut table = write.open_table(LISTS)?;
+                    lists.iter().try_for_each(|(number, list)| table.insert(number, &list[..]).map(drop))?;
                 }
             }
         }
@@ -236,6 +253,31 @@ pub(super) fn read_owner(read: &ReadTransaction) -> Result<Option<String>, redb:
     }
 }
 
+/// The encoded [`FileList`] of each table. `None` if the folder has never had a sorted file.
+pub(super) fn read_lists(read: &ReadTransaction) -> Result<Option<BTreeMap<u64, Vec<u8>>>, redb::Error> {
+    let table = match read.open_table(LISTS) {
+        Err(TableError::TableDoesNotExist(_)) => return Ok(None),
+        table => table?,
+    };
+    let lists = table.range(..)?.map(|row| row.map(|(number, list)| (number.value(), list.value().to_vec())));
+    Ok(Some(lists.collect::<Result<_, _>>()?))
+}
+
+/// `None` deletes a list.
+pub(super) fn write_lists(
+    write: &WriteTransaction,
+    lists: &[(u64, Option<FileList>)],
+) -> Result<(), redb::Error> {
+    for (number, list) in lists {
+        let mut table = write.open_table(LISTS)?;
+        match list.as_ref().filter(|list| !list.ids.is_empty()) {
+            Some(list) => table.insert(number, &encode(list)[..])?,
+            None => table.remove(number)?,
+        };
+    }
+    Ok(())
+}
+
 pub(super) fn write_owner(write: &WriteTransaction, owner: &NodeId) -> Result<(), redb::Error> {
     write.open_table(OWNER)?.insert((), owner.as_str())?;
     Ok(())
@@ -257,8 +299,14 @@ pub(super) fn write_meta(write: &WriteTransaction, meta: &Meta) -> Result<(), re
     Ok(())
 }
 
-pub(super) fn read_rows(read: &ReadTransaction, table: u64) -> Result<Table, redb::Error> {
-    Ok(Arc::new(read.open_table(definition(&name(table)))?))
+/// `None` if the table has no rows here.
+pub(super) fn read_rows(read: &ReadTransaction, table: u64) -> Result<Option<BaseTable>, redb::Error> {
+    let table = match read.open_table(definition(&name(table))) {
+        Err(TableError::TableDoesNotExist(_)) => return Ok(None),
+        table => table?,
+    };
+    let rows = table.len()?;
+    Ok((rows > 0).then_some(BaseTable { table, rows }))
 }
 
 /// Creates the table if it does not exist.
@@ -283,7 +331,25 @@ pub(super) fn delete_rows(write: &WriteTransaction, table: u64) -> Result<Growth
     delete(write, &name(table))
 }
 
-/// Deletes the tables of snapshots that were never installed.
+/// Deletes the first rows of a table, about `bytes` in all, and the table itself with its last row.
+pub(super) fn delete_first_rows(
+    write: &WriteTransaction,
+    table: u64,
+    bytes: usize,
+) -> Result<Growth, redb::Error> {
+    let (mut rows, mut deleted) = (write.open_table(definition(&name(table)))?, 0);
+    while deleted < bytes
+        && let Some((key, value)) = rows.pop_first()?
+    {
+        deleted += key.value().len() + value.value().len();
+    }
+    if rows.is_empty()? {
+        write.delete_table(rows)?;
+    }
+    Ok(Growth(-(deleted as u64).cast_signed()))
+}
+
+/// Deletes the tables of snapshots that were never installed, and those whose rows a sorted file has taken over.
 pub(super) fn delete_orphans(write: &WriteTransaction, meta: &Meta) -> Result<Growth, redb::Error> {
     let used: BTreeSet<String> = meta.heads.values().map(|head| name(head.table)).collect();
     let names: Vec<String> = write.list_tables()?.map(|table| table.name().to_owned()).collect();

@@ -6,11 +6,11 @@
 use std::sync::{Arc, Weak};
 
 use netkernel::host::Limit;
-use redb::{Database, ReadOnlyTable, ReadTransaction, ReadableDatabase, WriteTransaction};
+use redb::{Database, ReadTransaction, ReadableDatabase, WriteTransaction};
 use storage::{DatabaseError, DatabaseFile, FileError, Scrubber};
 
+use super::base::BaseTable;
 use super::health::{Broken, Health, describe};
-use super::layers::Table;
 use super::room::Room;
 use super::state::{self, Cursor, Growth};
 
@@ -29,7 +29,7 @@ struct Opened {
     database: Option<Database>,
     file: DatabaseFile,
     /// The tables that were handed out.
-    readers: Vec<Weak<ReadOnlyTable<&'static [u8], &'static [u8]>>>,
+    readers: Vec<Weak<BaseTable>>,
 }
 
 /// How far a rewrite has come.
@@ -59,9 +59,9 @@ impl StateFile {
     }
 
     /// The rows of a table after the last commit. redb reuses no page that is freed later until they are dropped.
-    pub(super) fn table(&mut self, table: u64) -> Result<Table, Broken> {
-        let table = self.read(|read| state::read_rows(read, table))?;
-        self.current.readers.push(Arc::downgrade(&table));
+    pub(super) fn table(&mut self, table: u64) -> Result<Option<Arc<BaseTable>>, Broken> {
+        let table = self.read(|read| state::read_rows(read, table))?.map(Arc::new);
+        self.current.readers.extend(table.as_ref().map(Arc::downgrade));
         Ok(table)
     }
 
@@ -146,7 +146,7 @@ impl StateFile {
         let usage = self.room.usage();
         let Opened { database, file, .. } = &mut self.current;
         if let Some(database) = database.take_if(|_| usage.used_bytes >= LARGE_BYTES.get() as u64)
-            && let Err(error) = file.close(database, usage.live_bytes())
+            && let Err(error) = file.close(database, usage.state_live_bytes())
         {
             tracing::warn!(error = describe(&error), "the next start verifies the whole durable store");
         }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use bytes::Bytes;
 use consensus::{Entry, Log, LogWrite, Payload, Position, StateMachine};
 use storage::sim::Disk as Volume;
 

@@ -21,8 +21,8 @@ pub use self::wire::{Leader, Reply, SplitStatus, server_name};
 /// The number of a shard.
 pub type ShardId = u16;
 
-/// The newest version of the store that this release knows. Release 0.1.2 has version 1, 0.1.3 has 2, and 0.1.4 has 3.
-pub const VERSION: u32 = 4;
+/// The newest version of the store that this release knows. Release 0.1.2 has version 1, 0.1.3 has 2, 0.1.4 has 3, and 0.1.5 has 4.
+pub const VERSION: u32 = 5;
 
 /// A forced recovery takes its generation from the clock, and splits count theirs up from 0.
 pub(crate) const RECOVERED_GENERATION: u64 = 1 << 16;

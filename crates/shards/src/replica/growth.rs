@@ -197,7 +197,7 @@ impl Shard {
 
     /// This node or another that would get a replica of the child, if its disk lacks the room.
     fn cramped_member(&self, node: &Node, child: Route, bytes: u64) -> Option<NodeId> {
-        if node.disk.room.usage().snapshot_room_bytes() < bytes {
+        if node.disk.room.usage().replica_room_bytes() < bytes {
             return Some(node.context.me.clone());
         }
         let copies = node.layout.borrow().copies(self.store);

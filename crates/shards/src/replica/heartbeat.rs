@@ -103,7 +103,7 @@ impl Node {
             lineage: self.lineage(),
             led: shards.iter().filter_map(|shard| shard.led(self)).collect(),
             written: self.stamps().written(),
-            room_mib: u32::try_from(self.disk.room.usage().snapshot_room_bytes() >> 20).unwrap_or(u32::MAX),
+            room_mib: u32::try_from(self.disk.room.usage().replica_room_bytes() >> 20).unwrap_or(u32::MAX),
         };
         (heartbeat, trailer, splits, self.origin())
     }

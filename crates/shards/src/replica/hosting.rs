@@ -315,7 +315,11 @@ impl Node {
             return Ok(false);
         };
         let (disk, table) = (Arc::clone(&self.disk), staging.table);
-        self.disk.health.blocking(move || disk.stage(table, &rows)).await?;
+        if !self.disk.health.blocking(move || disk.stage(table, &rows)).await? {
+            // No later page and no installation has this number.
+            staging.pages = u64::MAX;
+            return Ok(false);
+        }
         (staging.pages, staging.bytes) = (staging.pages + 1, staging.bytes + bytes as u64);
         self.pages_staged.fetch_add(1, Ordering::Relaxed);
         Ok(true)
@@ -328,7 +332,7 @@ impl Node {
         if disk.version() == 1 || shard.is_yielding.swap(true, Ordering::SeqCst) {
             return Ok(());
         }
-        let counted = host::blocking(move || disk.count_pages(table)).await;
+        let counted = host::blocking(move || disk.table_bytes(table)).await;
         let mut others = self.context.topology.members();
         others.retain(|member| *member != self.context.me);
         let obstacle = match counted.map_err(|error| self.disk.health.fail(error))?? < staged_bytes {

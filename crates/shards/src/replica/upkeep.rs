@@ -1,4 +1,4 @@
-//! The care of a node's files while it runs: it scrubs them, returns their free space, and keeps its shards from filling them.
+//! The care of a node's files while it runs: it merges and scrubs them, returns their free space, and keeps its shards from filling them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use netkernel::{NodeId, host};
 use tokio::time::Instant;
 
 use super::Node;
-use crate::disk::{Broken, Disk, Rewrite};
+use crate::disk::{Broken, Disk, ERASURE_PERIOD, Rewrite};
 use crate::format::Request;
 use crate::status::{DiskStatus, Status};
 use crate::sync::locked;
@@ -25,9 +25,10 @@ impl Node {
         let (usage, scrub) = (self.disk.room.usage(), &self.disk.scrub);
         let lacks_room = self.shards().iter().any(|shard| shard.shortage().is_some());
         status.problems.extend(usage.problem(lacks_room));
+        let (used_bytes, reusable_bytes) = usage.rows_bytes();
         status.disk = DiskStatus {
-            used_bytes: usage.used_bytes,
-            reusable_bytes: usage.reusable_bytes,
+            used_bytes,
+            reusable_bytes,
             scrub_passes: scrub.passes.load(Ordering::Relaxed),
             scrubbed_bytes: scrub.verified_bytes.load(Ordering::Relaxed),
             ..status.disk
@@ -103,10 +104,30 @@ impl Node {
         }
     }
 
-    /// Returns the space of deleted rows to the volume.
+    /// Merges sorted files, and removes those that are replaced.
+    pub(super) async fn merge_files(self: Arc<Self>) -> Result<(), Broken> {
+        loop {
+            while self.disk.has_sorted_files() && self.on_disk(Disk::merge).await? {}
+            // Time alone makes a merge due, and readers let go of their files without notice.
+            let _elapsed = tokio::time::timeout(MERGE_TICK, self.disk.committed.notified()).await;
+        }
+    }
+
+    /// Returns the space of deleted rows in the databases to the volume, and erases what their free space holds.
     pub(super) async fn return_space(self: Arc<Self>) -> Result<(), Broken> {
+        // The first renewal comes early, for a node that is restarted often.
+        let mut renewal_at = Instant::now() + ERASURE_PERIOD.millis() / 72;
         loop {
             tokio::time::sleep(TICK).await;
+            while self.disk.has_sorted_files() && self.on_disk(Disk::delete_merged_rows).await? {
+                tokio::time::sleep(REWRITE_PAUSE).await;
+            }
+            let is_renewing = self.disk.has_sorted_files() && renewal_at <= Instant::now();
+            if is_renewing {
+                renewal_at = Instant::now() + ERASURE_PERIOD.millis();
+                self.on_disk(Disk::renew_journal).await?;
+                host::reached("the journal is renewed");
+            }
             if self.disk.room.usage().needs_count() {
                 let mut live_bytes = 0;
                 for table in self.on_disk(Disk::tables).await? {
@@ -118,7 +139,7 @@ impl Node {
                 self.on_disk(move |disk| disk.counted(live_bytes)).await?;
             }
             let usage = self.disk.room.usage();
-            if usage.needs_rewrite() {
+            if usage.needs_rewrite() || (is_renewing && usage.has_small_state()) {
                 self.rewrite().await?;
             } else if usage.needs_reopening() && self.may_pause() {
                 return Err(self.disk.health.fail("the disk is full, so the files are closed and compacted"));
@@ -172,6 +193,7 @@ fn has_room(membership: &Membership, is_full: impl Fn(&NodeId) -> Option<bool>) 
 }
 
 const TICK: Duration = Duration::from_secs(2);
+const MERGE_TICK: Duration = Duration::from_secs(10);
 const SCRUB_PASS_MAX: Duration = Duration::from_secs(7 * 86_400);
 const SCRUB_REST: Limit = Limit::new("ms between scrubs", 60_000, 1_000);
 const NOTICE_LIFE: Duration = TICK.saturating_mul(4);

@@ -218,7 +218,7 @@ fn an_upgraded_store_records_only_an_archive_that_it_has_used() {
         store.setup.lock().unwrap().is_held_at_3 = false;
         store.restart(&ALL, Some(&local_disk)).await;
         store.write_and_wait().await;
-        assert_eq!((store.site.status("n1").await.version, names(&local_disk)), (4, Vec::new()));
+        assert_eq!((store.site.status("n1").await.version, names(&local_disk)), (5, Vec::new()));
         store.restart(&ALL, Some(&volume)).await;
         store.archives_to(&volume).await;
         assert_eq!(markers(), 1);

@@ -7,7 +7,8 @@ use clusterluck::Builder;
 use clusterluck::app::App;
 use clusterluck::durable::{Problem, Store};
 use clusterluck::sim::{self, Nodes, SECOND, World};
-use redb::{ReadableDatabase, ReadableTable, TableDefinition, TableHandle};
+use redb::{ReadableTable, TableDefinition};
+use sorted::{Folder, Limits, Order, Stack};
 use storage::DatabaseFile;
 use stories::harness::open;
 use stories::health::{REBUILD, check_healing, check_rebuilds};
@@ -37,7 +38,7 @@ async fn diverge(world: &World, wrong: fn(leader: &str, node: &str) -> bool) -> 
                 .await??;
         }
     }
-    // A shutdown takes the rows to `state.redb`, so no entry is applied again.
+    // A shutdown stores the rows, so no entry is applied again.
     for node in world.members() {
         world.shutdown(&node).await;
     }
@@ -45,20 +46,24 @@ async fn diverge(world: &World, wrong: fn(leader: &str, node: &str) -> bool) -> 
     Ok(nodes)
 }
 
-/// Changes the first letter of the register, which is the only state.
+/// Changes the first letter of the register, which is the only state, in a further sorted file of its replica.
 fn overwrite_register(value: u8) -> sim::Result {
+    let folder = Folder::new(Path::new("/data/durable"), Limits::default());
     let (_file, database) = DatabaseFile::open(Path::new("/data/durable/state.redb"), 1 << 20, |_| Ok(()))?;
-    let read = database.begin_read()?;
-    let mut names = read.list_tables()?.map(|table| table.name().to_owned());
-    let name = names.find(|name| name.starts_with("rows ")).ok_or("no replica")?;
     let write = database.begin_write()?;
-    let mut table = write.open_table(TableDefinition::<&[u8], &[u8]>::new(&name))?;
-    let state = table.range(&b"S"[..]..&b"T"[..])?.next().ok_or("no state")?;
-    let (key, mut state) = state.map(|(key, state)| (key.value().to_vec(), state.value().to_vec()))?;
+    let mut lists = write.open_table(TableDefinition::<u64, &[u8]>::new("files"))?;
+    let (table, list) = lists.first()?.map(|(table, list)| (table.value(), list.value().to_vec())).unwrap();
+    let (mut ids, unmerged_since_ms): (Vec<u64>, Option<u64>) = postcard::from_bytes(&list)?;
+    let stack = Stack::new(ids.iter().map(|id| folder.open(*id)).collect::<Result<_, _>>()?, None);
+    let row = stack.scan(b"S", b"T", Order::Ascending)?.next().ok_or("no state")??;
+    let mut state = row.value()?.to_vec();
     let start = state.windows(5).position(|bytes| bytes == b"right").ok_or("no value")?;
     state[start] = value;
-    table.insert(&key[..], &state[..])?;
-    drop(table);
+    stack.with_changes(folder.create(1), [(row.key(), Some(&state[..]))])?;
+    folder.sync()?;
+    ids.insert(0, 1);
+    lists.insert(table, &postcard::to_allocvec(&(ids, unmerged_since_ms))?[..])?;
+    drop(lists);
     Ok(write.commit()?)
 }
 

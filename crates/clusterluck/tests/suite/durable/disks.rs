@@ -1,6 +1,6 @@
 //! Rot, damaged files and full disks.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clusterluck::Builder;
@@ -11,6 +11,7 @@ use super::notebook::Step::Write;
 use super::notebook::{App, Site, on_nodes};
 use super::one_seed::in_a_world;
 
+const FOLDER: &str = "/data/durable";
 const STATE: &str = "/data/durable/state.redb";
 const SECRET: &str = "the only line of ada";
 const CAPACITY_BYTES: u64 = 32 << 20;
@@ -23,8 +24,26 @@ async fn store_secret(site: &Site) -> sim::Result {
     Ok(())
 }
 
-async fn state_file(site: &Site, node: &str) -> sim::Result<Vec<u8>> {
-    Ok(site.on(node, |_| async { storage::read(Path::new(STATE)).unwrap() }).await?)
+/// The files of a node's store, with their bytes.
+async fn files(site: &Site, node: &str) -> sim::Result<Vec<(PathBuf, Vec<u8>)>> {
+    let read = |_| async {
+        let paths =
+            storage::list(Path::new(FOLDER)).unwrap().into_iter().map(|name| Path::new(FOLDER).join(name));
+        paths.map(|path| (path.clone(), storage::read(&path).unwrap())).collect()
+    };
+    Ok(site.on(node, read).await?)
+}
+
+/// Where a node's files have the line.
+async fn places_of_secret(site: &Site, node: &str) -> sim::Result<Vec<(PathBuf, usize)>> {
+    let mut places = Vec::new();
+    for (path, bytes) in files(site, node).await? {
+        let windows = bytes.windows(SECRET.len()).enumerate();
+        places.extend(
+            windows.filter(|(_, window)| *window == SECRET.as_bytes()).map(|(at, _)| (path.clone(), at)),
+        );
+    }
+    Ok(places)
 }
 
 /// Flips a bit of the line in a node's state.
@@ -33,11 +52,11 @@ async fn rot(site: &Site, node: &str) -> sim::Result {
 }
 
 async fn damage_secret(site: &Site, node: &str, damage: Damage) -> sim::Result {
-    let file = state_file(site, node).await?;
-    let places: Vec<_> = (0..file.len()).filter(|at| file[*at..].starts_with(SECRET.as_bytes())).collect();
+    let mut places = places_of_secret(site, node).await?;
+    places.retain(|(path, _)| path.extension().is_some_and(|extension| extension == "sorted"));
     assert!(!places.is_empty(), "{node} has not stored the line");
-    for at in places {
-        assert!(site.world.damage_file(node, STATE, damage, Place::Offset(at as u64)));
+    for (path, at) in places {
+        assert!(site.world.damage_file(node, path.to_str().unwrap(), damage, Place::Offset(at as u64)));
     }
     Ok(())
 }
@@ -162,11 +181,11 @@ fn a_damaged_majority_keeps_its_files_until_an_operator_recovers_the_store() {
         ["n1", "n2"].iter().for_each(|node| site.world.kill(node));
         ["n1", "n2"].iter().for_each(|node| site.world.restart(node));
         until(&site, "n1", 10, is_refused).await;
-        let before = state_file(&site, "n1").await?;
+        let before = files(&site, "n1").await?;
         site.world.run_for(10 * SECOND).await;
         until(&site, "n1", 1, is_refused).await;
         until(&site, "n2", 1, is_refused).await;
-        assert!(state_file(&site, "n1").await? == before);
+        assert!(files(&site, "n1").await? == before);
         let recovered =
             site.on("n3", |app| async move { app.store.recover_accepting_loss().await }).await??;
         assert!(recovered.len() == 4 && recovered.iter().all(|shard| shard.survivor == "n3".parse().ok()));
@@ -174,6 +193,28 @@ fn a_damaged_majority_keeps_its_files_until_an_operator_recovers_the_store() {
             until(&site, node, 20, is_rebuilt).await;
         }
         assert_eq!(site.lines("n1", "ada").await, [SECRET]);
+        Ok(())
+    });
+}
+
+#[tier::slow]
+#[test]
+fn the_bytes_of_deleted_keys_leave_the_folders_of_an_idle_store_within_a_day() {
+    on_nodes(3, |site| async move {
+        // Much else stays, so that only its age makes the deleted row's file merge.
+        for number in 0..16 {
+            set(&site, number).await?;
+        }
+        store_secret(&site).await?;
+        site.world.run_for(60 * SECOND).await;
+        assert_eq!(site.on("n1", |app| async move { app.notes.delete_prefix("ad").await }).await??, 1);
+        for (hours, is_erased) in [(1, false), (12, true)] {
+            site.world.run_for(hours * 3_600 * SECOND).await;
+            for node in site.world.members() {
+                let places = places_of_secret(&site, &node).await?;
+                assert_eq!(places.is_empty(), is_erased, "{node}: {places:?}");
+            }
+        }
         Ok(())
     });
 }

@@ -396,8 +396,7 @@ fn a_node_with_a_full_disk_stops_its_replicas_and_returns_by_itself() {
 #[test]
 fn a_folder_that_was_restored_from_a_copy_takes_no_part_even_after_all_nodes_were_down() {
     in_a_world(|world| async move {
-        const FILES: [&str; 3] =
-            ["/data/durable/journal.redb", "/data/durable/journal.wal", "/data/durable/state.redb"];
+        let folder = Path::new("/data/durable");
         let (copy, starts) =
             (Arc::new(std::sync::Mutex::new(Vec::new())), Arc::new(std::sync::Mutex::new(0)));
         let service = move |builder: Builder| {
@@ -405,13 +404,10 @@ fn a_folder_that_was_restored_from_a_copy_takes_no_part_even_after_all_nodes_wer
             *starts.lock().unwrap() += 1;
             match *starts.lock().unwrap() {
                 4 => {
-                    *copy.lock().unwrap() =
-                        FILES.map(|file| storage::read(Path::new(file)).unwrap()).to_vec();
+                    let files = storage::list(folder).unwrap().into_iter().map(|name| folder.join(name));
+                    *copy.lock().unwrap() = files.map(|file| (storage::read(&file).unwrap(), file)).collect();
                 }
-                7 => FILES
-                    .iter()
-                    .zip(&*copy.lock().unwrap())
-                    .for_each(|(file, old)| storage::replace(Path::new(file), old).unwrap()),
+                7 => copy.lock().unwrap().iter().for_each(|(old, file)| storage::replace(file, old).unwrap()),
                 _ => {}
             }
             App::start(builder, |kind| kind)

@@ -52,11 +52,16 @@ pub(super) async fn backup(store: &Store) -> sim::Result<(String, Vec<u8>)> {
 
 /// The compressed files of the folder `durable`. Nothing runs between the reads, so they show what `kill -9` would leave.
 pub(super) fn copy_store() -> Files {
-    let copy = |name| {
-        let bytes = storage::read(&Path::new(STORE_FOLDER).join(name)).unwrap();
+    let copy = |name: String| {
+        let bytes = storage::read(&Path::new(STORE_FOLDER).join(&name)).unwrap();
         (format!("{name}.zlib"), miniz_oxide::deflate::compress_to_vec_zlib(&bytes, 6))
     };
-    STORE_FILES.map(copy).into()
+    storage::list(Path::new(STORE_FOLDER))
+        .unwrap()
+        .into_iter()
+        .filter(|name| is_of_store(name))
+        .map(copy)
+        .collect()
 }
 
 pub(super) fn has_store() -> bool {
@@ -77,14 +82,19 @@ pub(super) fn restore_backup(golden: &Path, shards: u16) -> sim::Result {
 
 pub(super) fn install_folder(golden: &Path) -> sim::Result {
     storage::create_dir_all(Path::new(STORE_FOLDER))?;
-    for name in STORE_FILES {
-        let packed = fs::read(golden.join(format!("{name}.zlib")))?;
+    for entry in fs::read_dir(golden)? {
+        let file = entry?.file_name().into_string().unwrap();
+        let Some(name) = file.strip_suffix(".zlib").filter(|name| is_of_store(name)) else { continue };
+        let packed = fs::read(golden.join(&file))?;
         let bytes = miniz_oxide::inflate::decompress_to_vec_zlib(&packed).unwrap();
         storage::write_new(&Path::new(STORE_FOLDER).join(name), &bytes)?;
     }
     Ok(())
 }
 
+fn is_of_store(name: &str) -> bool {
+    ["journal.redb", "journal.wal", "state.redb"].contains(&name) || name.ends_with(".sorted")
+}
+
 const BACKUP: &str = "durable.backup";
 const STORE_FOLDER: &str = "/data/durable";
-const STORE_FILES: [&str; 3] = ["journal.redb", "journal.wal", "state.redb"];

@@ -28,6 +28,60 @@ pub(super) struct Stored {
     pub(super) last_entry: Option<Vec<u8>>,
 }
 
+/// All that the database holds.
+pub(super) struct Contents {
+    folder: Option<u64>,
+    epoch: u64,
+    entries: Vec<((u64, u64), Vec<u8>)>,
+    /// The rows of [`VOTES`] and of [`PURGED`].
+    states: [Vec<(u64, Vec<u8>)>; 2],
+    doubts: Vec<(u64, bool)>,
+}
+
+impl Contents {
+    /// `None` if the entries take more than `bytes_max`.
+    pub(super) fn read(database: &Database, bytes_max: usize) -> Result<Option<Self>, redb::Error> {
+        let ((folder, epoch), read) = (identify(database)?, database.begin_read()?);
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for row in read.open_table(ENTRIES)?.range(..)? {
+            let (key, entry) = row?;
+            bytes += entry.value().len();
+            if bytes > bytes_max {
+                return Ok(None);
+            }
+            entries.push((key.value(), entry.value().to_vec()));
+        }
+        let (mut states, mut doubts) = ([Vec::new(), Vec::new()], Vec::new());
+        for (table, rows) in [VOTES, PURGED].into_iter().zip(&mut states) {
+            for row in read.open_table(table)?.range(..)? {
+                rows.push(row.map(|(id, state)| (id.value(), state.value().to_vec()))?);
+            }
+        }
+        for row in read.open_table(DOUBTS)?.range(..)? {
+            doubts.push(row.map(|(id, doubt)| (id.value(), doubt.value()))?);
+        }
+        Ok(Some(Self { folder, epoch, entries, states, doubts }))
+    }
+
+    /// Fills an empty database.
+    pub(super) fn write(&self, database: &Database) -> Result<(), redb::Error> {
+        let write = begin_write(database)?;
+        if let Some(folder) = self.folder {
+            write.open_table(FOLDER)?.insert((), folder)?;
+        }
+        write_epoch(&write, self.epoch)?;
+        let (mut entries, mut doubts) = (write.open_table(ENTRIES)?, write.open_table(DOUBTS)?);
+        self.entries.iter().try_for_each(|(key, entry)| entries.insert(key, &entry[..]).map(drop))?;
+        self.doubts.iter().try_for_each(|(id, doubt)| doubts.insert(id, doubt).map(drop))?;
+        drop((entries, doubts));
+        for (table, rows) in [VOTES, PURGED].into_iter().zip(&self.states) {
+            let mut table = write.open_table(table)?;
+            rows.iter().try_for_each(|(id, state)| table.insert(id, &state[..]).map(drop))?;
+        }
+        Ok(write.commit()?)
+    }
+}
+
 pub(in crate::disk) fn initialize(database: &Database, folder: u64) -> Result<(), redb::Error> {
     let write = database.begin_write()?;
     write.open_table(ENTRIES)?;

@@ -11,23 +11,22 @@ mod tests;
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use consensus::{Entry, Flushed, LogState, LogWrite, Position, ReplicaId, Vote};
 use redb::{Database, WriteTransaction};
-use storage::{Checksums, DatabaseError, DatabaseFile, WriteAheadLog};
+use storage::{Checksums, DatabaseError, DatabaseFile, Scrubber, WriteAheadLog};
 use tokio::sync::Notify;
 
 pub(crate) use self::queue::Backlog;
 use self::queue::Queue;
-use super::health::{Broken, Health};
+use super::health::{Broken, Health, describe};
 use crate::format::{Doubt, encode};
 use crate::sync::locked;
 
 pub(crate) struct Journal {
-    /// Only a compaction takes it exclusively.
-    database: RwLock<Database>,
-    file: DatabaseFile,
+    /// Only a compaction and a renewal take it exclusively.
+    database: RwLock<(DatabaseFile, Database)>,
     pub(super) health: Health,
     queue: Mutex<Queue>,
     queued: Notify,
@@ -77,7 +76,7 @@ impl Journal {
     pub(super) fn new(file: DatabaseFile, database: Database, log: LogFile, health: Health) -> Self {
         let writer = Mutex::new(Writer { file: log, logged: Vec::new(), has_filled: false });
         let (queue, queued, checkpoint_wanted, draining) = Default::default();
-        Self { database: database.into(), file, health, queue, queued, checkpoint_wanted, writer, draining }
+        Self { database: (file, database).into(), health, queue, queued, checkpoint_wanted, writer, draining }
     }
 
     /// Commits the records that the log held when it was opened. If more may have followed, all `replicas` are in doubt. It blocks.
@@ -191,14 +190,47 @@ impl Journal {
         Ok(())
     }
 
+    /// Replaces both files with new ones, so that no purged entry stays in their free space. Flushes wait meanwhile. It blocks.
+    ///
+    /// The database stays if it has many entries, or the disk is full. Otherwise this returns the scrub of the new one.
+    pub(super) fn renew(&self) -> Result<Option<Scrubber>, Broken> {
+        let (_draining, mut writer) = (locked(&self.draining), locked(&self.writer));
+        let (capacity, checksums) = (writer.file.log.capacity_bytes(), writer.file.log.checksums());
+        self.begin_epoch(&mut writer, |_| Ok(()))?;
+        self.replace_log(&mut writer, capacity, checksums)?;
+        let mut opened = self.database.write().unwrap_or_else(PoisonError::into_inner);
+        let fail = |error: DatabaseError| self.health.fail_file(&error);
+        let (old, database) = &*opened;
+        let contents = database::Contents::read(database, RENEWED_BYTES_MAX)
+            .map_err(|error| fail(old.classify(error)))?;
+        let Some(contents) = contents else { return Ok(None) };
+        let copied = old.create_replacement().and_then(|(file, database)| match contents.write(&database) {
+            Ok(()) => Ok((file, database)),
+            Err(error) => {
+                // The next start removes it too.
+                let _failed = storage::remove(file.path());
+                Err(file.classify(error))
+            }
+        });
+        let Ok((file, database)) = copied.inspect_err(|error| {
+            tracing::warn!(error = describe(error), "the journal keeps its database file");
+        }) else {
+            return Ok(None);
+        };
+        *opened = (file.replace(old).map_err(|error| fail(error.into()))?, database);
+        opened.0.scrubber().map(Some).map_err(|error| fail(error.into()))
+    }
+
     /// Returns the space that a lagging replica has needed. It waits until few entries are left, so it is quick, and flushes go on.
     fn shrink(&self) -> Result<(), Broken> {
-        let used_bytes = self.file.used_bytes().map_err(|error| self.health.fail_file(&error.into()))?;
+        let used_bytes =
+            self.opened().0.used_bytes().map_err(|error| self.health.fail_file(&error.into()))?;
         if used_bytes >= SHRINK_BYTES_MIN
             && self.using(|database| database::holds_less(database, SHRINK_BYTES_MIN / 4))?
-            && let Ok(mut database) = self.database.try_write()
+            && let Ok(mut opened) = self.database.try_write()
         {
-            self.file.compact(&mut database).map_err(|error| self.health.fail_file(&error))?;
+            let (file, database) = &mut *opened;
+            file.compact(database).map_err(|error| self.health.fail_file(&error))?;
         }
         Ok(())
     }
@@ -294,8 +326,12 @@ impl Journal {
     }
 
     fn using<T>(&self, work: impl FnOnce(&Database) -> Result<T, redb::Error>) -> Result<T, Broken> {
-        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
-        work(&database).map_err(|error| self.health.fail_file(&self.file.classify(error)))
+        let (file, database) = &*self.opened();
+        work(database).map_err(|error| self.health.fail_file(&file.classify(error)))
+    }
+
+    fn opened(&self) -> RwLockReadGuard<'_, (DatabaseFile, Database)> {
+        self.database.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -329,3 +365,5 @@ pub(super) const LOG_BYTES_MIN: usize = 1 << 20;
 const LOG_BYTES_MAX: u64 = 32 << 20;
 /// A smaller database is not worth compacting.
 const SHRINK_BYTES_MIN: u64 = 4 << 20;
+/// Twice what a checkpoint may leave in it while no replica lags.
+const RENEWED_BYTES_MAX: usize = 32 << 20;

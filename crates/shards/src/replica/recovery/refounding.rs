@@ -121,7 +121,8 @@ impl Node {
                 return Ok(None);
             }
             let disk = Arc::clone(&self.disk);
-            self.disk.health.blocking(move || disk.stage(table, &page.rows)).await?;
+            let is_staged = self.disk.health.blocking(move || disk.stage(table, &page.rows)).await?;
+            assert!(is_staged, "the pages of a view are in order");
         }
         Ok(Some(Counters { keys: keys as u64, outbox_bytes: 0, ..all }))
     }

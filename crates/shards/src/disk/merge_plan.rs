@@ -1,0 +1,136 @@
+//! Which files of a table are due to be merged.
+
+use std::time::Duration;
+
+use netkernel::host::Limit;
+
+/// What decides the merges of one table.
+#[derive(Debug, Default)]
+pub(super) struct Layout {
+    /// The sizes of its files, the newest first. They end before the first one that is being merged.
+    pub(super) sizes: Vec<u64>,
+    pub(super) is_merging: bool,
+    pub(super) hidden_bytes: u64,
+    /// An estimate of its rows in `state.redb`, if it has any.
+    pub(super) base_bytes: Option<u64>,
+    /// For how long it has had several layers.
+    pub(super) unmerged_for: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Plan {
+    /// How many of the newest files it takes.
+    pub(super) files: usize,
+    /// It takes all of them and the base, and leaves no replaced or deleted row.
+    pub(super) is_whole: bool,
+    /// Its place among the node's merges. One of each class runs at a time, so a large one never holds up a small one.
+    pub(super) class: u32,
+    /// About the most that its result takes.
+    pub(super) needed_bytes: u64,
+}
+
+impl Layout {
+    /// The merges that are due. The second is for when the first cannot begin. `is_full` is about the node's volume.
+    pub(super) fn due(&self, is_full: bool) -> impl Iterator<Item = Plan> + use<> {
+        let files = self.due_by_size();
+        let is_whole = files == self.sizes.len() && self.base_bytes.is_none() && !self.is_merging;
+        let by_size = (files > 1).then(|| self.plan(files, is_whole));
+        self.is_whole_due(is_full).then(|| self.plan(self.sizes.len(), true)).into_iter().chain(by_size)
+    }
+
+    pub(super) fn is_overdue(&self) -> bool {
+        self.unmerged_for >= ERASURE_PERIOD.millis()
+    }
+
+    /// The newest files, up to the oldest that is at most a third of their sum. So a row is written about log₄ times.
+    fn due_by_size(&self) -> usize {
+        let (mut newer_bytes, mut files) = (0, 0);
+        for (position, size) in self.sizes.iter().map(|size| SMALL_BYTES.get() as u64 + size).enumerate() {
+            if 3 * size <= newer_bytes {
+                files = position + 1;
+            }
+            newer_bytes += size;
+        }
+        files
+    }
+
+    fn is_whole_due(&self, is_full: bool) -> bool {
+        if self.is_merging {
+            return false;
+        }
+        let Some((oldest_bytes, newer @ [_, ..])) = self.sizes.split_last() else {
+            return self.base_bytes.is_some();
+        };
+        let newer_bytes: u64 = newer.iter().sum();
+        // Each newer row may have replaced an older one.
+        let may_free_space = is_full && 64 * (self.hidden_bytes + newer_bytes) >= *oldest_bytes;
+        self.base_bytes.is_some()
+            || self.is_overdue()
+            || 2 * self.hidden_bytes >= oldest_bytes + newer_bytes
+            || may_free_space
+    }
+
+    fn plan(&self, files: usize, is_whole: bool) -> Plan {
+        let base_bytes = self.base_bytes.filter(|_| is_whole).unwrap_or(0);
+        let bytes = self.sizes[..files].iter().sum::<u64>() + base_bytes;
+        let needed_bytes = bytes.saturating_sub(if is_whole { self.hidden_bytes } else { 0 });
+        Plan { files, is_whole, class: (bytes / SMALL_BYTES.get() as u64).max(1).ilog(4), needed_bytes }
+    }
+}
+
+/// After this long a table is merged whole, so that no deleted or replaced row stays in an old file. The other files of the
+/// folder are renewed as often. It is half of the day that the guide states, and the merges have the other half.
+pub(crate) const ERASURE_PERIOD: Limit =
+    Limit::new("ms until replaced rows are erased", 12 * 3_600_000, 3_000);
+/// Each file counts as this much larger. A few tiny ones cost each lookup more than it costs to merge them again and again.
+const SMALL_BYTES: Limit = Limit::new("bytes of a small sorted file", 64 << 10, 64);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn of(mib: &[u64]) -> Layout {
+        Layout { sizes: mib.iter().map(|mib| mib * MIB).collect(), ..Layout::default() }
+    }
+
+    fn due(layout: &Layout, is_full: bool) -> Vec<(usize, bool)> {
+        layout.due(is_full).map(|plan| (plan.files, plan.is_whole)).collect()
+    }
+
+    #[test]
+    fn a_growing_table_has_few_files_and_writes_each_row_a_few_times() {
+        let (mut layout, mut written, mut most_files) = (Layout::default(), 0, 0);
+        for _ in 0..4_096 {
+            layout.sizes.insert(0, MIB);
+            most_files = most_files.max(layout.sizes.len());
+            if let Some(plan) = layout.due(false).next() {
+                layout.sizes.splice(..plan.files, [plan.needed_bytes]);
+                written += plan.needed_bytes;
+            }
+        }
+        assert!(most_files <= 19 && written <= 5 * 4_096 * MIB, "{most_files} {}", written / MIB);
+    }
+
+    #[test]
+    fn a_base_old_age_many_deletions_and_a_full_volume_each_merge_a_whole_table() {
+        assert_eq!(due(&of(&[2, 100]), false), []);
+        let old = Layout { unmerged_for: ERASURE_PERIOD.millis(), ..of(&[2, 100]) };
+        let emptied = Layout { hidden_bytes: 51 * MIB, ..of(&[2, 100]) };
+        let upgraded = Layout { base_bytes: Some(MIB), ..of(&[2, 100]) };
+        for (layout, is_full) in [(old, false), (emptied, false), (upgraded, false), (of(&[2, 100]), true)] {
+            assert_eq!(due(&layout, is_full), [(2, true)], "{layout:?}");
+            assert_eq!(due(&Layout { is_merging: true, ..layout }, is_full), []);
+        }
+        assert_eq!(due(&Layout { base_bytes: Some(MIB), ..of(&[]) }, false), [(0, true)]);
+        assert_eq!(due(&Layout { unmerged_for: Duration::MAX, ..of(&[100]) }, true), []);
+    }
+
+    #[test]
+    fn the_newest_files_are_merged_while_the_whole_table_waits() {
+        let layout = Layout { base_bytes: Some(900 * MIB), ..of(&[1, 1, 1, 1, 100]) };
+        assert_eq!(due(&layout, false), [(5, true), (4, false)]);
+        assert_eq!(Vec::from_iter(layout.due(false).map(|plan| plan.class)), [6, 3]);
+    }
+}

@@ -1,0 +1,204 @@
+//! The running merges of a node. They take turns, a step each, and only their commits hold up a checkpoint.
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use netkernel::host::{self, Limit};
+use sorted::{Error, Merge, Merged};
+use tokio::time::Instant;
+
+use super::merge_plan::{Layout, Plan};
+use super::room::{MergeUsage, Usage};
+use super::state::Growth;
+use super::tables::{self, Listed};
+use super::{Broken, Disk};
+use crate::sync::locked;
+
+#[derive(Default)]
+pub(super) struct Merges {
+    running: VecDeque<Running>,
+    /// After a merge has run out of room, none of its class or above begins until then.
+    paused: Option<(u32, Instant)>,
+    /// Whether the whole merge of a table is due, and does not fit.
+    lacks_room: bool,
+}
+
+struct Running {
+    table: u64,
+    merge: Merge,
+    plan: Plan,
+    began_ms: u64,
+}
+
+impl Disk {
+    /// Removes replaced files, begins the merges that are due, and performs one step. Returns whether more work may be ready.
+    pub(crate) fn merge(&self) -> Result<bool, Broken> {
+        let merges = &mut *locked(&self.merges);
+        let mut contents = locked(&self.contents);
+        self.health.check()?;
+        if !self.has_sorted_files() {
+            return Ok(false);
+        }
+        contents.tables.remove_replaced().map_err(|error| self.health.fail_rows(&error))?;
+        self.room.set_files(contents.file_usage());
+        let tables = Vec::from_iter(contents.tables.all().map(|(number, listed)| (number, listed.clone())));
+        let folder = contents.tables.folder.clone();
+        drop(contents);
+        merges.begin_due(&tables, self.room.usage(), &folder);
+        let running = merges.running.pop_front();
+        let has_worked = running.is_some();
+        if let Some(running) = running {
+            let listed =
+                tables.into_iter().find(|(number, _)| *number == running.table).map(|(_, listed)| listed);
+            self.step(merges, running, listed)?;
+        }
+        self.room.set_merges(merges.usage());
+        Ok(has_worked)
+    }
+
+    /// Lets a checkpoint help with the merges if they have fallen behind. It then takes longer, which slows the writes down.
+    pub(super) fn catch_up_with_merges(&self) -> Result<(), Broken> {
+        let files = locked(&self.contents).tables.all().map(|(_, listed)| listed.stack.files().len()).max();
+        let excess = files.unwrap_or(0).saturating_sub(FILES_MAX.get());
+        for _ in 0..excess * STEPS_PER_EXCESS_FILE {
+            host::reached("a checkpoint waits for merges");
+            if !self.merge()? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the files of unfinished merges.
+    pub(super) fn discard_merges(&self) -> Result<(), Broken> {
+        let running = std::mem::take(&mut locked(&self.merges).running);
+        running
+            .into_iter()
+            .try_for_each(|running| running.merge.discard())
+            .map_err(|error| self.health.fail_rows(&error))
+    }
+
+    fn step(&self, merges: &mut Merges, mut running: Running, listed: Option<Listed>) -> Result<(), Broken> {
+        let stepped = match listed {
+            None => Err(Error::Outdated),
+            Some(_) if !self.room.usage().takes_merge(0) => return self.pause(merges, running),
+            Some(listed) => running.merge.step(&listed.stack),
+        };
+        match stepped {
+            Ok(None) => merges.running.push_back(running),
+            Ok(Some(merged)) if self.commit_merged(&running, &merged)? => {}
+            Ok(Some(_)) | Err(Error::Outdated) => {
+                host::reached("a merge has lost its replica");
+                running.merge.discard().map_err(|error| self.health.fail_rows(&error))?;
+            }
+            Err(Error::File(error)) if error.source.kind() == ErrorKind::StorageFull => {
+                self.pause(merges, running)?;
+            }
+            Err(error) => return Err(self.health.fail_rows(&error)),
+        }
+        Ok(())
+    }
+
+    /// Gives up a merge that has run out of room. Nothing else has failed.
+    fn pause(&self, merges: &mut Merges, running: Running) -> Result<(), Broken> {
+        tracing::warn!("no room to merge the files of the durable store: add disk space");
+        merges.paused = Some((running.plan.class, Instant::now() + RETRY_AFTER));
+        running.merge.discard().map_err(|error| self.health.fail_rows(&error))
+    }
+
+    /// Returns false if the table was deleted or replaced meanwhile.
+    fn commit_merged(&self, running: &Running, merged: &Merged) -> Result<bool, Broken> {
+        let contents = &mut *locked(&self.contents);
+        self.health.check()?;
+        let Some(listed) = contents.tables.find(running.table) else { return Ok(false) };
+        let Ok(stack) = listed.stack.with_merged(merged) else { return Ok(false) };
+        let has_taken_base = listed.stack.has_base() && !stack.has_base();
+        // What was written during a whole merge lies on top of its result.
+        let since = if running.plan.is_whole { Some(running.began_ms) } else { listed.unmerged_since_ms };
+        contents.tables.replace(running.table, stack, since);
+        host::reached("sorted files are merged");
+        if has_taken_base {
+            // Deleting a large table at once would hold up the checkpoints. Under its old number no replica reads it.
+            let new = contents.tables.renumber(running.table);
+            contents
+                .meta
+                .heads
+                .values_mut()
+                .filter(|head| head.table == running.table)
+                .for_each(|head| head.table = new);
+            contents.merged_bases.push((running.table, running.merge.written_bytes()));
+            host::reached("rows have moved from state.redb to a sorted file");
+        }
+        self.commit(contents, |_| Ok(Growth(0))).map(|()| true)
+    }
+}
+
+impl Merges {
+    fn begin_due(&mut self, tables: &[(u64, Listed)], usage: Usage, folder: &sorted::Folder) {
+        let (now_ms, base_rows) = (tables::now_ms(), tables.iter().map(|(_, listed)| listed.base_rows).sum());
+        // The pages of a B-tree are about half full.
+        let base_bytes = |listed: &Listed| {
+            (usage.state_live_bytes() / 2).div_ceil(u64::max(base_rows, 1)) * listed.base_rows
+        };
+        let layout = |(number, listed): &(u64, Listed)| Layout {
+            base_bytes: listed.stack.has_base().then(|| base_bytes(listed)),
+            // A clock that was set back must not delay the erasure.
+            unmerged_for: Duration::from_millis(
+                listed.unmerged_since_ms.map_or(0, |since| since.abs_diff(now_ms)),
+            ),
+            ..self.layout_of(*number, listed)
+        };
+        let mut layouts = Vec::from_iter(tables.iter().map(|table| (table, layout(table))));
+        layouts.sort_by_key(|(_, layout)| Reverse((layout.is_overdue(), layout.sizes.len())));
+        self.paused.take_if(|(_, until)| *until <= Instant::now());
+        self.lacks_room = self.paused.is_some();
+        for ((table, listed), layout) in layouts {
+            let Some(plan) = layout.due(usage.is_full()).find(|plan| self.may_begin(*plan, usage)) else {
+                continue;
+            };
+            let writer = folder.create(host::random());
+            let merge = match plan.is_whole {
+                true => Merge::of_all(&listed.stack, writer),
+                false => Merge::of_newest(&listed.stack, plan.files, writer),
+            };
+            self.running.push_back(Running { table: *table, merge, plan, began_ms: now_ms });
+        }
+    }
+
+    fn layout_of(&self, table: u64, listed: &Listed) -> Layout {
+        let own = || self.running.iter().filter(|running| running.table == table);
+        let idle = listed
+            .stack
+            .files()
+            .iter()
+            .take_while(|file| !own().any(|running| running.merge.has_input(file)));
+        Layout {
+            sizes: idle.map(|file| file.size()).collect(),
+            is_merging: own().next().is_some(),
+            hidden_bytes: listed.stack.files().iter().map(|file| file.hidden_bytes()).sum(),
+            ..Layout::default()
+        }
+    }
+
+    fn may_begin(&mut self, plan: Plan, usage: Usage) -> bool {
+        let unwritten =
+            |running: &Running| running.plan.needed_bytes.saturating_sub(running.merge.written_bytes());
+        let is_free = self.running.iter().all(|running| running.plan.class != plan.class)
+            && self.paused.is_none_or(|(class, _)| plan.class < class);
+        self.lacks_room |=
+            plan.is_whole && !usage.takes_merge(plan.needed_bytes.saturating_sub(self.usage().written_bytes));
+        is_free && usage.takes_merge(plan.needed_bytes + self.running.iter().map(unwritten).sum::<u64>())
+    }
+
+    fn usage(&self) -> MergeUsage {
+        let written_bytes = self.running.iter().map(|running| running.merge.written_bytes()).sum();
+        MergeUsage { written_bytes, lacks_room: self.lacks_room }
+    }
+}
+
+/// A table of a terabyte has about this many while its merges keep up.
+const FILES_MAX: Limit = Limit::new("sorted files of a table", 32, 2);
+const STEPS_PER_EXCESS_FILE: usize = 8;
+const RETRY_AFTER: Duration = Duration::from_secs(60);

@@ -1,0 +1,286 @@
+//! Rows in sorted files, on a simulated disk.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use consensus::{Entry, Log, LogWrite, Payload, Position, StateMachine};
+use storage::sim::Disk as Volume;
+
+use super::tests::{FOLDER, found, open_as};
+use super::*;
+use crate::error::OpenError;
+use crate::format::encode;
+use crate::status::Problem;
+
+fn key(number: u32) -> Bytes {
+    format!("k{number:04}").into()
+}
+
+fn value(number: u32) -> Bytes {
+    format!("<{number:06}>").repeat(if number < 1_000 { 4 } else { 8_000 }).into()
+}
+
+/// Logs and applies an entry that sets or deletes rows. Those from number 1,000 on have 64 kB.
+fn apply(machine: &Machine, numbers: impl IntoIterator<Item = u32>, is_set: bool) {
+    let writes =
+        Vec::from_iter(numbers.into_iter().map(|number| (key(number), is_set.then(|| value(number)))));
+    let index = machine.applied().position.unwrap().index + 1;
+    let position = Position { term: machine.log.state().vote.unwrap().term, index };
+    let entry = Entry { position, payload: Payload::Command(encode(&writes)) };
+    machine.log.write(LogWrite::Append(vec![entry.clone()]), None);
+    machine.apply(&entry);
+}
+
+/// Also purges the entry, as a node does.
+fn store(machine: &Machine, numbers: impl IntoIterator<Item = u32>, is_set: bool) {
+    apply(machine, numbers, is_set);
+    machine.disk.checkpoint().unwrap();
+    machine.log.write(LogWrite::Purge(machine.applied().position.unwrap()), None);
+}
+
+fn upgraded() -> (Arc<Disk>, Machine) {
+    let (disk, machine) = found();
+    disk.upgrade(SORTED_VERSION).unwrap();
+    (disk, machine)
+}
+
+fn numbers(view: &View) -> Vec<u32> {
+    let (mut span, mut numbers) = (crate::rows::Span::new("k".into(), "l".into()), Vec::new());
+    while !span.is_empty() {
+        let page = view.begin([], span.clone(), 100).finish().unwrap();
+        span.advance(page.next);
+        for (row, stored) in page.rows {
+            let number = str::from_utf8(&row[1..]).unwrap().parse().unwrap();
+            assert!(stored == value(number) && view.get(&row).unwrap() == Some(stored));
+            numbers.push(number);
+        }
+    }
+    numbers
+}
+
+fn current(machine: &Machine) -> Vec<u32> {
+    numbers(&machine.rows.read(View::clone))
+}
+
+/// The rows after a restart has replayed the log. It has no file but the listed ones.
+fn reopened(volume: &Volume) -> Result<Vec<u32>, OpenError> {
+    let _process = volume.mount().enter();
+    let (disk, machines) = open_as("a")?;
+    machines[0].log.recent().iter().for_each(|entry| drop(machines[0].apply(entry)));
+    assert_eq!(sorted_files().len(), locked(&disk.contents).tables.files().len());
+    Ok(current(&machines[0]))
+}
+
+fn sorted_files() -> Vec<PathBuf> {
+    let names =
+        storage::list(Path::new(FOLDER)).unwrap().into_iter().filter(|name| name.ends_with(".sorted"));
+    names.map(|name| Path::new(FOLDER).join(name)).collect()
+}
+
+fn measure(disk: &Disk) -> Option<Problem> {
+    disk.room.measured(storage::free_space(Path::new(FOLDER)).ok(), 0);
+    disk.room.usage().problem(false)
+}
+
+fn settle(disk: &Disk) {
+    while disk.merge().unwrap() {
+        measure(disk);
+    }
+}
+
+fn assert_crashes_leave(volume: &Volume, allowed: &[&[u32]], step: impl FnOnce()) {
+    let recording = volume.record();
+    step();
+    for image in recording.crash_images(2) {
+        let found = reopened(&image).unwrap();
+        assert!(allowed.contains(&&found[..]), "{found:?}");
+    }
+    volume
+        .crash_images(4)
+        .for_each(|image| assert_eq!(reopened(&image).unwrap(), allowed[allowed.len() - 1]));
+}
+
+/// Whether any file of the folder has the value of this row.
+fn has_bytes_of(number: u32) -> bool {
+    let (wanted, names) = (value(number), storage::list(Path::new(FOLDER)).unwrap());
+    let mut files = names.iter().map(|name| storage::read(&Path::new(FOLDER).join(name)).unwrap());
+    files.any(|bytes| bytes.windows(16).any(|window| window == &wanted[..16]))
+}
+
+#[test]
+fn no_sorted_file_is_written_before_the_version_rises() {
+    let volume = Volume::new(1);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    disk.upgrade(SORTED_VERSION - 1).unwrap();
+    store(&machine, 0..9, true);
+    settle(&disk);
+    assert_eq!((sorted_files().len(), current(&machine).len()), (0, 9));
+    disk.upgrade(SORTED_VERSION).unwrap();
+    store(&machine, [9], true);
+    assert_eq!((sorted_files().len(), current(&machine).len()), (1, 10));
+}
+
+#[tier::slow]
+#[test]
+fn a_power_loss_while_rows_move_out_of_the_database_loses_and_resurrects_nothing() {
+    let volume = Volume::new(2);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    store(&machine, 0..4, true);
+    disk.upgrade(SORTED_VERSION).unwrap();
+    assert_crashes_leave(&volume, &[&[0, 1, 2, 3], &[0, 3]], || store(&machine, [1, 2], false));
+    assert_crashes_leave(&volume, &[&[0, 3]], || {
+        settle(&disk);
+        while disk.delete_merged_rows().unwrap() {}
+        assert_eq!((sorted_files().len(), disk.tables().unwrap().len()), (1, 0));
+    });
+}
+
+#[tier::slow]
+#[test]
+fn a_power_loss_during_a_snapshot_or_a_renewal_leaves_whole_rows() {
+    let volume = Volume::new(3);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    store(&machine, [0], true);
+    assert!(disk.stage(99, &[(key(5), value(5))]).unwrap());
+    disk.upgrade(SORTED_VERSION).unwrap();
+    assert_crashes_leave(&volume, &[&[0], &[5, 6]], || {
+        assert!(disk.stage(99, &[(key(6), value(6))]).unwrap());
+        disk.install(0, &machine.rows, 99, machine.applied()).unwrap();
+    });
+    apply(&machine, [7], true);
+    disk.journal.flush().unwrap();
+    assert_crashes_leave(&volume, &[&[5, 6, 7]], || {
+        disk.renew_journal().unwrap();
+        rewrite(&disk);
+    });
+}
+
+#[test]
+fn a_snapshot_out_of_order_is_refused_and_leaves_no_file() {
+    let _process = Volume::new(4).mount().enter();
+    let (disk, _machine) = upgraded();
+    assert!(disk.stage(99, &[(key(1_005), value(1_005))]).unwrap());
+    assert!(!disk.stage(99, &[(key(4), value(4))]).unwrap());
+    assert_eq!(sorted_files().len(), 1);
+    disk.unstage(99).unwrap();
+    assert!(sorted_files().is_empty() && disk.health.check().is_ok());
+}
+
+#[test]
+fn a_replaced_file_is_removed_when_its_last_reader_has_gone() {
+    let _process = Volume::new(5).mount().enter();
+    let (disk, machine) = upgraded();
+    store(&machine, 0..9, true);
+    let snapshot = machine.rows.read(View::clone);
+    store(&machine, 0..8, false);
+    settle(&disk);
+    assert_eq!((sorted_files().len(), numbers(&snapshot).len(), current(&machine).len()), (2, 9, 1));
+    drop(snapshot);
+    disk.delete(0).unwrap();
+    drop(machine);
+    settle(&disk);
+    assert!(sorted_files().is_empty());
+}
+
+#[test]
+fn the_scrub_finds_rot_in_a_sorted_file_and_so_does_each_later_start() {
+    let volume = Volume::new(6);
+    let _process = volume.mount().enter();
+    let (disk, machine) = upgraded();
+    store(&machine, 1_000..1_020, true);
+    let pass = || (0..).map(|_| disk.scrub.step()).find(|step| *step != Ok(false)).unwrap();
+    assert_eq!(pass(), Ok(true));
+    let file = sorted_files().remove(0);
+    volume.corrupt(&file, |bytes| bytes[1_000_000] ^= 1).unwrap();
+    assert_eq!(pass(), Err(Broken));
+    drop((disk, machine));
+    for _ in 0..2 {
+        let Err(OpenError::Damaged { reason, .. }) = open_as("a") else { panic!("the damage has passed") };
+        assert!(reason.contains(file.to_str().unwrap()), "{reason}");
+    }
+    set_aside(Path::new(FOLDER)).unwrap();
+    assert!(storage::list(Path::new(FOLDER)).unwrap().iter().all(|name| name.ends_with(".damaged")));
+}
+
+#[test]
+fn a_missing_file_is_damage_and_no_other_file_is_removed() {
+    let _process = Volume::new(7).mount().enter();
+    let (disk, machine) = upgraded();
+    store(&machine, [1], true);
+    drop((disk, machine));
+    storage::rename(&sorted_files()[0], &Path::new(FOLDER).join("0000000000000007.sorted")).unwrap();
+    assert!(matches!(open_as("a"), Err(OpenError::Damaged { .. })));
+    assert_eq!(sorted_files().len(), 1);
+}
+
+#[test]
+fn a_volume_is_full_while_a_merge_still_fits_and_deleting_ends_that() {
+    let volume = Volume::new(8);
+    let _process = volume.mount().enter();
+    let (disk, machine) = upgraded();
+    volume.set_capacity(Some(12 << 20));
+    let mut end = 1_000;
+    while !matches!(measure(&disk), Some(Problem::DiskFull { .. })) {
+        store(&machine, end..end + 4, true);
+        disk.drain_journal(true).unwrap();
+        settle(&disk);
+        end += 4;
+    }
+    let before = disk.room.usage().rows_bytes().0;
+    assert!((3 << 20..5 << 20).contains(&before), "{before}");
+    store(&machine, 1_000..1_016, false);
+    settle(&disk);
+    assert!(disk.room.usage().rows_bytes().0 < before - 900_000 && !disk.room.usage().is_full());
+    assert_eq!(current(&machine), Vec::from_iter(1_016..end));
+}
+
+#[test]
+fn a_merge_that_runs_out_of_room_is_given_up_and_the_node_goes_on() {
+    let volume = Volume::new(9);
+    let _process = volume.mount().enter();
+    let (disk, machine) = upgraded();
+    (0..4).for_each(|round| store(&machine, 1_000 + 4 * round..1_004 + 4 * round, true));
+    volume.set_capacity(Some(volume.used_bytes() + 100_000));
+    while disk.merge().unwrap() {}
+    assert!(disk.health.check().is_ok());
+    assert_eq!((sorted_files().len(), current(&machine).len()), (4, 16));
+    assert!(matches!(disk.room.usage().problem(false), Some(Problem::DiskLow { .. })));
+}
+
+#[test]
+fn checkpoints_wait_for_merges_that_have_fallen_behind() {
+    let _process = Volume::new(10).mount().enter();
+    let (disk, machine) = upgraded();
+    for number in 0..40 {
+        store(&machine, [number], true);
+    }
+    assert!(sorted_files().len() <= 34, "{}", sorted_files().len());
+    assert_eq!((current(&machine).len(), disk.health.check()), (40, Ok(())));
+}
+
+#[test]
+fn a_whole_merge_and_a_renewal_leave_no_byte_of_a_deleted_row() {
+    let _process = Volume::new(11).mount().enter();
+    let (disk, machine) = found();
+    apply(&machine, 0..2, true);
+    disk.drain_journal(true).unwrap();
+    store(&machine, [2], true);
+    disk.upgrade(SORTED_VERSION).unwrap();
+    store(&machine, [3], true);
+    store(&machine, [1, 3], false);
+    disk.journal.flush().unwrap();
+    settle(&disk);
+    while disk.delete_merged_rows().unwrap() {}
+    assert!(has_bytes_of(1) && has_bytes_of(3));
+    disk.renew_journal().unwrap();
+    rewrite(&disk);
+    assert_eq!([0, 1, 2, 3].map(has_bytes_of), [true, false, true, false]);
+}
+
+fn rewrite(disk: &Disk) {
+    let last = (0..).map(|step| disk.rewrite(step == 0).unwrap()).find(|step| *step != Rewrite::Running);
+    assert_eq!(last, Some(Rewrite::Done));
+}

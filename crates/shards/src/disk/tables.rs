@@ -1,0 +1,193 @@
+//! Which sorted files make up each replica's table, and what has changed in that since the last commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Arc, Weak};
+
+use netkernel::host::{self, Limit};
+use sorted::{Base, Error, Folder, Limits, SortedFile, Stack};
+
+use super::health::Broken;
+use super::layers::{Layer, Table};
+use super::room::FileUsage;
+use super::state::FileList;
+use super::state_file::StateFile;
+
+pub(super) struct Tables {
+    pub(super) folder: Folder,
+    by_number: BTreeMap<u64, Listed>,
+    /// The tables whose list the next commit stores or deletes.
+    changed: BTreeSet<u64>,
+    /// Files that only the stored lists still have.
+    unlisted: Vec<Arc<SortedFile>>,
+    /// Files that no stored list has. Each is removed when its last reader has gone.
+    replaced: Vec<Arc<SortedFile>>,
+}
+
+/// One table.
+#[derive(Clone, Default)]
+pub(super) struct Listed {
+    pub(super) stack: Table,
+    /// The rows of its table in `state.redb`, as of the last commit.
+    pub(super) base_rows: u64,
+    /// See [`FileList::unmerged_since_ms`].
+    pub(super) unmerged_since_ms: Option<u64>,
+    /// Whether its stack has been given its table of `state.redb`, or has none.
+    is_complete: bool,
+}
+
+impl Tables {
+    /// Opens the listed files, and then removes all others.
+    pub(super) fn open(path: &Path, lists: BTreeMap<u64, FileList>) -> Result<Self, Error> {
+        let (folder, mut by_number) = (Folder::new(path, limits()), BTreeMap::new());
+        let ids = BTreeSet::from_iter(lists.values().flat_map(|list| list.ids.iter().copied()));
+        for (number, FileList { ids, unmerged_since_ms }) in lists {
+            let files = ids.into_iter().map(|id| folder.open(id)).collect::<Result<_, _>>()?;
+            let stack = Arc::new(Stack::new(files, None));
+            by_number.insert(number, Listed { stack, unmerged_since_ms, ..Listed::default() });
+        }
+        folder.remove_unlisted(|id| ids.contains(&id))?;
+        Ok(Self { folder, by_number, changed: BTreeSet::new(), unlisted: Vec::new(), replaced: Vec::new() })
+    }
+
+    /// The rows of a table after the last change. A new table has what `state.redb` holds under its number.
+    pub(super) fn get(&mut self, number: u64, file: &mut StateFile) -> Result<Table, Broken> {
+        let listed = self.by_number.entry(number).or_default();
+        if !listed.is_complete {
+            let base = file.table(number)?;
+            listed.base_rows = base.as_ref().map_or(0, |base| base.rows);
+            listed.stack = Arc::new(listed.stack.with_base(base.map(|base| base as Arc<dyn Base>)));
+            listed.is_complete = true;
+        }
+        Ok(Arc::clone(&listed.stack))
+    }
+
+    /// The tables of all replicas.
+    pub(super) fn all(&self) -> impl Iterator<Item = (u64, &Listed)> {
+        self.by_number
+            .iter()
+            .filter(|(_, listed)| listed.is_complete)
+            .map(|(number, listed)| (*number, listed))
+    }
+
+    pub(super) fn find(&self, number: u64) -> Option<&Listed> {
+        self.by_number.get(&number).filter(|listed| listed.is_complete)
+    }
+
+    /// Writes changes into a new file on top of `stack`, which is that table's.
+    pub(super) fn write(&mut self, number: u64, stack: &Stack, changes: &Layer) -> Result<(), Error> {
+        let changed = stack.with_changes(self.folder.create(host::random()), super::borrowed(changes))?;
+        if changed.files().len() > stack.files().len() {
+            let since = self.by_number[&number].unmerged_since_ms.unwrap_or_else(now_ms);
+            self.replace(number, changed, Some(since));
+        }
+        Ok(())
+    }
+
+    /// Adds a table that nothing has read yet.
+    pub(super) fn add_staged(&mut self, number: u64, stack: Stack) {
+        let earlier = self.by_number.insert(number, Listed { stack: Arc::new(stack), ..Listed::default() });
+        assert!(earlier.is_none(), "a staged table has a new number");
+        self.changed.insert(number);
+    }
+
+    /// Gives a table other files.
+    pub(super) fn replace(&mut self, number: u64, stack: Stack, unmerged_since_ms: Option<u64>) {
+        let listed = self.by_number.entry(number).or_default();
+        let is_kept = |old: &&Arc<SortedFile>| stack.files().iter().any(|new| new.id() == old.id());
+        self.unlisted.extend(listed.stack.files().iter().filter(|old| !is_kept(old)).cloned());
+        let has_layers = stack.files().len() + usize::from(stack.has_base()) > 1;
+        listed.unmerged_since_ms = unmerged_since_ms.filter(|_| has_layers);
+        listed.stack = Arc::new(stack);
+        self.changed.insert(number);
+    }
+
+    /// Gives the files of a table another number, under which `state.redb` has no rows.
+    pub(super) fn renumber(&mut self, old: u64) -> u64 {
+        let (listed, new) = (self.by_number.remove(&old).expect("it was just merged"), host::random());
+        self.by_number.insert(new, Listed { base_rows: 0, ..listed });
+        self.changed.extend([old, new]);
+        new
+    }
+
+    pub(super) fn remove(&mut self, number: u64) {
+        if let Some(listed) = self.by_number.remove(&number).filter(|listed| !listed.stack.files().is_empty())
+        {
+            self.unlisted.extend_from_slice(listed.stack.files());
+            self.changed.insert(number);
+        }
+    }
+
+    /// Makes the new files durable, and returns the lists that name them. `None` deletes a list.
+    pub(super) fn prepare_commit(&mut self) -> Result<Vec<(u64, Option<FileList>)>, Error> {
+        if !self.changed.is_empty() {
+            self.folder.sync()?;
+        }
+        let list = |listed: &Listed| FileList {
+            ids: listed.stack.files().iter().map(|file| file.id()).collect(),
+            unmerged_since_ms: listed.unmerged_since_ms,
+        };
+        let changed = std::mem::take(&mut self.changed).into_iter();
+        Ok(changed.map(|number| (number, self.by_number.get(&number).map(list))).collect())
+    }
+
+    /// The lists are stored, so their earlier files may go.
+    pub(super) fn committed(&mut self) {
+        self.replaced.append(&mut self.unlisted);
+    }
+
+    /// Lets go of an older transaction of `state.redb`. Once the store has sorted files, a table there gets no more rows.
+    pub(super) fn forget_bases(&mut self, has_sorted_files: bool) {
+        for listed in
+            self.by_number.values_mut().filter(|listed| listed.stack.has_base() || !has_sorted_files)
+        {
+            (listed.stack, listed.is_complete) = (Arc::new(listed.stack.with_base(None)), false);
+        }
+    }
+
+    pub(super) fn remove_replaced(&mut self) -> Result<(), Error> {
+        self.folder.remove_unread(&mut self.replaced)
+    }
+
+    /// The listed files by their ids. They do not count as readers.
+    pub(super) fn files(&self) -> BTreeMap<u64, Weak<SortedFile>> {
+        let files = self.by_number.values().flat_map(|listed| listed.stack.files());
+        files.map(|file| (file.id(), Arc::downgrade(file))).collect()
+    }
+
+    pub(super) fn usage(&self) -> FileUsage {
+        let mut usage = FileUsage { replaced_bytes: size(&self.replaced), ..FileUsage::default() };
+        for files in self.by_number.values().map(|listed| listed.stack.files()) {
+            usage.listed_bytes += size(files);
+            usage.hidden_bytes += hidden_bytes(files);
+            usage.merge_bytes = usage.merge_bytes.max(size(files) - hidden_bytes(files));
+        }
+        usage
+    }
+}
+
+pub(super) fn size(files: &[Arc<SortedFile>]) -> u64 {
+    files.iter().map(|file| file.size()).sum()
+}
+
+/// About how much of these files a merge of all would free by their tombstones.
+pub(super) fn hidden_bytes(files: &[Arc<SortedFile>]) -> u64 {
+    files.iter().map(|file| file.hidden_bytes()).sum::<u64>().min(size(files))
+}
+
+/// The time of day. It only decides when files are merged.
+pub(super) fn now_ms() -> u64 {
+    let passed = host::time_of_day().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(passed.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn limits() -> Limits {
+    let mut limits = Limits::default();
+    limits.block_bytes = Limit::new("bytes of a block of a sorted file", limits.block_bytes, 64).get();
+    limits.index_blocks = Limit::new("blocks of an index of a sorted file", limits.index_blocks, 2).get();
+    limits.step_bytes = Limit::new("bytes of a step of a merge", limits.step_bytes, 1 << 10).get();
+    limits.cache_bytes = Limit::new("bytes of the cache of sorted files", limits.cache_bytes, 4 << 10).get();
+    limits.open_files = Limit::new("open sorted files", limits.open_files, 2).get();
+    limits.jump_after = Limit::new("tombstones before a scan jumps", limits.jump_after, 1).get();
+    limits
+}
