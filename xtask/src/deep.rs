@@ -4,6 +4,7 @@ mod fuzz;
 mod liveness;
 mod miri;
 mod mutants;
+mod old_stores;
 mod programs;
 mod runbooks;
 mod sim;
@@ -64,6 +65,8 @@ enum Kind {
     Mutants,
     /// Rolling upgrades from the latest release to today's build, with calls, tables, locks and durable servers under load
     Upgrade,
+    /// A store of each release with 1,000,000 keys, which is killed while its rows move into sorted files
+    OldStores,
     /// Elections among lock voters of the latest release and of today's build
     MixedVoters,
     /// The guide's runbooks on real processes, with their limit of 5 s for an unreadable key; a rolling restart of 20 nodes; the durable bank
@@ -79,7 +82,7 @@ pub(crate) struct Arguments {
     /// Everything random in the run derives from it
     #[arg(long, default_value = "1")]
     seed: NonZeroU32,
-    /// Run only the miri packages, fuzz targets or mutated parts whose name contains this; for `upgrade`, only `traffic` or `durable`
+    /// Run only the miri packages, fuzz targets, mutated parts or releases whose name contains this; for `upgrade`, only `traffic` or `durable`
     #[arg(long, default_value = "")]
     only: String,
     /// For the simulators: run exactly this many seeds, and fail if the time runs out first
@@ -94,8 +97,12 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let seed = arguments.seed.get();
     let only = &arguments.only;
     ensure!(
-        only.is_empty() || matches!(arguments.kind, Kind::Fuzz | Kind::Miri | Kind::Mutants | Kind::Upgrade),
-        "--only is for fuzz, miri, mutants and upgrade"
+        only.is_empty()
+            || matches!(
+                arguments.kind,
+                Kind::Fuzz | Kind::Miri | Kind::Mutants | Kind::OldStores | Kind::Upgrade
+            ),
+        "--only is for fuzz, miri, mutants, old-stores and upgrade"
     );
     let seeds = arguments.seeds.map(NonZeroU64::get);
     let verdict = match arguments.kind {
@@ -122,6 +129,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::Mutants => mutants::run(root, limit, only)?,
         Kind::Runbooks => runbooks::run(root, limit)?,
         Kind::Upgrade => upgrade::run(root, limit, &arguments.prebuilt, only)?,
+        Kind::OldStores => old_stores::run(root, only)?,
         Kind::MixedVoters => upgrade::mixed_voters(root, limit, &arguments.prebuilt)?,
     };
     let value = arguments.kind.to_possible_value().expect("no kind is hidden");

@@ -272,7 +272,10 @@ impl Store<'_> {
         is_intact(&before, &files(&folder)?)?;
         self.start(id, Run::New)?;
         self.settle(id, &format!("{id}: {stop:?}, and the release refuses its files"))?;
-        has_same_names(&before, &files(&folder)?)
+        let mut names = fs::read_dir(&folder)?.flatten().map(|file| file.path());
+        let damaged = names.find(|path| path.extension().is_some_and(|extension| extension == "damaged"));
+        ensure!(damaged.is_none(), "the new build has set aside {damaged:?}");
+        Ok(())
     }
 
     /// A released node with an empty folder gets no replica, and knows of no split. Returns the deposits that go through it.
@@ -350,15 +353,10 @@ fn files(folder: &Path) -> Result<Files> {
     Ok(found)
 }
 
-fn has_same_names(before: &Files, after: &Files) -> Result<()> {
-    ensure!(!before.is_empty(), "the store has no files");
-    ensure!(before.keys().eq(after.keys()), "the store now has the files {:?}", after.keys());
-    Ok(())
-}
-
 /// The same files exist, and only databases have changed.
 fn is_intact(before: &Files, after: &Files) -> Result<()> {
-    has_same_names(before, after)?;
+    ensure!(!before.is_empty(), "the store has no files");
+    ensure!(before.keys().eq(after.keys()), "the store now has the files {:?}", after.keys());
     let is_database = |path: &Path| path.extension().is_some_and(|extension| extension == "redb");
     match before.keys().find(|path| !is_database(path) && before[*path] != after[*path]) {
         Some(path) => bail!("the release has changed {}", path.display()),

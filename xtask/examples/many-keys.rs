@@ -1,0 +1,74 @@
+//! The node of `cargo xtask deep old-stores`: `many-keys <folder> <keys>`.
+//!
+//! It reads the commands `fill` and `check`, and answers each with a line. It ends with its input.
+//! It is built against the crates of each release that has a durable store, so it uses nothing that 0.1.2 lacks.
+#![allow(deprecated, reason = "release 0.1.2 has no `App`")]
+
+use std::error::Error;
+use std::path::Path;
+use std::time::Duration;
+
+use clusterluck::Cluster;
+use clusterluck::durable::Durable;
+use clusterluck::netkernel::Cookie;
+use clusterluck::prelude::*;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::task::JoinSet;
+
+type Failed = Box<dyn Error + Send + Sync>;
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Note {
+    text: String,
+}
+
+#[clusterluck::server]
+impl Note {
+    async fn write(&mut self, text: String) {
+        self.text = text;
+    }
+
+    async fn read(&self) -> String {
+        self.text.clone()
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Failed> {
+    let [_, folder, keys] = &Vec::from_iter(std::env::args())[..] else {
+        return Err("`cargo xtask deep old-stores` starts this program".into());
+    };
+    let (cookie, keys) = (Path::new(folder).join("cookie"), keys.parse()?);
+    if !cookie.exists() {
+        Cookie::generate()?.write_new_file(&cookie)?;
+    }
+    let cluster =
+        Cluster::builder("ash").cookie_file(cookie).data_dir(Path::new(folder).join("data")).start().await?;
+    let store = cluster.durable().founder("ash").settings(|settings| settings.shards(2)).open().await?;
+    let notes = store.spawn("notes", |_: &str| Note::default())?;
+    store.ready(PATIENCE).await?;
+    let mut commands = BufReader::new(tokio::io::stdin()).lines();
+    while let Some(command) = commands.next_line().await? {
+        let visits = (0..CALLERS).map(|first| visit(notes.clone(), first, keys, command == "fill"));
+        JoinSet::from_iter(visits).join_all().await.into_iter().collect::<Result<(), _>>()?;
+        println!("done");
+    }
+    cluster.shutdown(PATIENCE).await;
+    Ok(())
+}
+
+/// Writes or checks one caller's share of the keys.
+async fn visit(notes: Durable<Note>, first: usize, keys: usize, is_filling: bool) -> Result<(), Failed> {
+    for number in (first..keys).step_by(CALLERS) {
+        let (note, text) = (notes.key(number.to_string()), format!("{number:>100}"));
+        if is_filling {
+            note.write(text).timeout(PATIENCE).await?;
+        } else if note.read().timeout(PATIENCE).await? != text {
+            return Err(format!("the key {number} is lost or wrong").into());
+        }
+    }
+    Ok(())
+}
+
+const CALLERS: usize = 512;
+const PATIENCE: Duration = Duration::from_secs(60);

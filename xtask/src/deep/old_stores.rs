@@ -1,0 +1,109 @@
+//! Today's build opens a store of each release with 1,000,000 keys, and is killed while it moves their rows into sorted files.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use testkit::{Process, until};
+
+use super::Verdict;
+use crate::cargo::{self, cargo};
+use crate::released::{RELEASES, write_package};
+
+/// Takes the releases whose version contains `only`.
+pub(super) fn run(root: &Path, only: &str) -> Result<Verdict> {
+    let releases =
+        RELEASES.iter().filter(|release| release.store_version.is_some() && release.version.contains(only));
+    let (today, mut opened) = (build(root, root, "today")?, Vec::new());
+    for release in releases {
+        let (released, folder) =
+            (build(root, &release.tree(root)?, release.version)?, root.join(FOLDER).join("store"));
+        match open(&released, &today, &folder) {
+            Ok(kills) => opened.push(format!("{} after {kills} kills", release.version)),
+            Err(error) => {
+                return Ok(Verdict::Failed(format!(
+                    "{}: {error:#} (in {})",
+                    release.version,
+                    folder.display()
+                )));
+            }
+        }
+    }
+    ensure!(!opened.is_empty(), "no release with a durable store is named `{only}`");
+    Ok(Verdict::Passed(format!("stores of {KEYS} keys are whole: {}", opened.join(", "))))
+}
+
+/// Builds `examples/many-keys.rs` against the crates of a tree.
+fn build(root: &Path, tree: &Path, name: &str) -> Result<PathBuf> {
+    let (package, target) = (root.join(FOLDER).join(name), root.join(FOLDER).join("target"));
+    write_package(&package, PROGRAM, &root.join("xtask/examples/many-keys.rs"), tree, &["durable"])?;
+    cargo::run(
+        cargo(&package).args(["build", "--target-dir"]).arg(&target).env("CARGO_PROFILE_DEV_OPT_LEVEL", "1"),
+    )?;
+    let program = package.join(PROGRAM);
+    fs::copy(target.join("debug").join(PROGRAM), &program)
+        .with_context(|| format!("creating {}", program.display()))?;
+    Ok(program)
+}
+
+/// Returns how often today's build was killed before it had moved all rows.
+fn open(released: &Path, today: &Path, folder: &Path) -> Result<usize> {
+    if folder.exists() {
+        fs::remove_dir_all(folder)?;
+    }
+    fs::create_dir_all(folder)?;
+    let start = |program: &Path| {
+        Process::node(Command::new(program).arg(folder).arg(KEYS.to_string()), &folder.join("log"))
+    };
+    let store = folder.join("data/durable");
+    let has_moved =
+        || Ok::<_, anyhow::Error>(fs::metadata(store.join("state.redb"))?.len() < EMPTY_STATE_BYTES_MAX);
+
+    let mut node = start(released)?;
+    perform(&mut node, "fill")?;
+    node.kill();
+
+    let mut kills = 0;
+    for mib in KILLED_AT_MIB {
+        let mut node = start(today)?;
+        until(PATIENCE, || (sorted_bytes(&store)? >= mib << 20).then_some(()).context("no rows have moved"))?;
+        node.kill();
+        kills += usize::from(!has_moved()?);
+    }
+    ensure!(kills > 0, "no kill has interrupted the move");
+
+    let mut node = start(today)?;
+    perform(&mut node, "check").context("while the rows move")?;
+    until(PATIENCE, || has_moved()?.then_some(()).context("state.redb has not shrunk"))?;
+    node.kill();
+    perform(&mut start(today)?, "check").context("after the rows have moved")?;
+    Ok(kills)
+}
+
+fn perform(node: &mut Process, command: &str) -> Result<()> {
+    node.send(command)?;
+    // Each attempt waits for a line for a while. A node that has ended is not waited for.
+    let outcome = until(PATIENCE, || match node.line() {
+        Err(error) if node.status().is_none() => Err(error),
+        line => Ok(line),
+    });
+    outcome?.map(drop).with_context(|| format!("`{command}` has failed: {}", node.log()))
+}
+
+/// A merge may remove a file meanwhile.
+fn sorted_bytes(store: &Path) -> Result<u64> {
+    let files = fs::read_dir(store)?
+        .flatten()
+        .filter(|file| file.path().extension().is_some_and(|it| it == "sorted"));
+    Ok(files.flat_map(|file| file.metadata()).map(|file| file.len()).sum())
+}
+
+const KEYS: usize = 1_000_000;
+/// The sizes of all sorted files. Their rows take about 150 MiB, in two shards.
+const KILLED_AT_MIB: [u64; 4] = [8, 50, 90, 125];
+const EMPTY_STATE_BYTES_MAX: u64 = 16 << 20;
+const PATIENCE: Duration = Duration::from_secs(900);
+const PROGRAM: &str = "many-keys";
+const FOLDER: &str = "target/old-stores";
