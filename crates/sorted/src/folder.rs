@@ -102,7 +102,7 @@ impl Folder {
     ///
     /// [`Error::File`]. A power loss may remove any file that was finished since the last sync.
     pub fn sync(&self) -> Result<(), Error> {
-        Ok(storage::sync_dir(&self.0.path)?)
+        Ok(self.opening(|| storage::sync_dir(&self.0.path))?)
     }
 
     /// Removes those of the files that nothing else refers to, such as a stack or a scan. The others stay in `files`.
@@ -145,12 +145,18 @@ impl Folder {
     pub(crate) fn descriptor(&self, id: u64) -> Result<Arc<ReadOnlyFile>, FileError> {
         self.0.descriptors.get(id, || {
             let path = self.path_of(id);
-            let file = ReadOnlyFile::open(&path).or_else(|_| {
-                // The process may have no descriptor left.
+            Ok((Arc::new(self.opening(|| ReadOnlyFile::open(&path))?), 1))
+        })
+    }
+
+    /// If the process has no descriptor left, this closes the cached ones and tries again.
+    pub(crate) fn opening<T>(&self, attempt: impl Fn() -> Result<T, FileError>) -> Result<T, FileError> {
+        attempt().or_else(|error| match error.source.raw_os_error() {
+            Some(ENFILE | EMFILE) => {
                 self.0.descriptors.forget(|_| true);
-                ReadOnlyFile::open(&path)
-            })?;
-            Ok((Arc::new(file), 1))
+                attempt()
+            }
+            _ => Err(error),
         })
     }
 
@@ -183,5 +189,8 @@ fn id_of(name: &str) -> Option<u64> {
     ([SORTED, SUSPECT].contains(&extension) && stem == format!("{id:016x}")).then_some(id)
 }
 
+/// Too many open files, in the system and in the process. Linux, macOS and the BSDs agree on these numbers.
+const ENFILE: i32 = 23;
+const EMFILE: i32 = 24;
 const SORTED: &str = "sorted";
 const SUSPECT: &str = "suspect";

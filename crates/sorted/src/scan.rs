@@ -84,17 +84,25 @@ impl<'a> Scan<'a> {
                 run = 0;
                 self.jump(entries, &key, gap)?;
             }
+            // A newer stack inherits the gaps, and may be made before this scan ends.
+            if gap.tombstones.is_multiple_of(PROGRESS_TOMBSTONES) {
+                self.remember(gap.clone(), &key);
+            }
             last = Some(key);
         };
-        if let Some((mut gap, last)) =
-            gap.zip(last).filter(|(gap, _)| gap.tombstones >= self.stack.jump_after())
+        if let Some((gap, last)) = gap.zip(last).filter(|(gap, _)| gap.tombstones >= self.stack.jump_after())
         {
-            gap.absorb(&Gap { from: last.clone(), until: after(&last), tombstones: 0 });
-            // A slice would keep its whole block in memory.
-            (gap.from, gap.until) = (Bytes::copy_from_slice(&gap.from), Bytes::copy_from_slice(&gap.until));
-            self.stack.gaps().insert(gap);
+            self.remember(gap, &last);
         }
         Ok(row)
+    }
+
+    /// `last` is the last tombstone that was passed.
+    fn remember(&self, mut gap: Gap, last: &Bytes) {
+        gap.absorb(&Gap { from: last.clone(), until: after(last), tombstones: 0 });
+        // A slice would keep its whole block in memory.
+        (gap.from, gap.until) = (Bytes::copy_from_slice(&gap.from), Bytes::copy_from_slice(&gap.until));
+        self.stack.gaps().insert(gap);
     }
 
     /// Continues at the other end of the known gap that has this key, if there is one.
@@ -152,3 +160,6 @@ impl fmt::Debug for Row {
         formatter.debug_struct("Row").field("value_bytes", &self.value_bytes()).finish_non_exhaustive()
     }
 }
+
+/// A long gap is remembered in parts of this many.
+const PROGRESS_TOMBSTONES: usize = 4_096;

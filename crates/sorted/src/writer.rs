@@ -176,7 +176,8 @@ impl Output {
 
     fn flush(&mut self) -> Result<(), Error> {
         if !self.unwritten.is_empty() {
-            storage::write_part(&self.folder.path_of(self.id), self.synced_bytes, &self.unwritten)?;
+            let path = self.folder.path_of(self.id);
+            self.folder.opening(|| storage::write_part(&path, self.synced_bytes, &self.unwritten))?;
             self.synced_bytes += self.unwritten.len() as u64;
             self.unwritten.clear();
         }

@@ -22,6 +22,7 @@ pub const STORY: Story = Story {
         "a doubt is resolved",
         SCRUB,
         "sorted files are merged",
+        "the journal is renewed",
         "rows have moved from state.redb to a sorted file",
         REBUILD,
     ],

@@ -17,6 +17,16 @@ pub(super) struct Layout {
     pub(super) unmerged_for: Duration,
 }
 
+/// When a node's volume needs the space that merges may free.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    None,
+    /// That space is more than what is left before the volume is low.
+    Soon,
+    /// It is full.
+    Now,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Plan {
     /// How many of the newest files it takes.
@@ -30,12 +40,12 @@ pub(super) struct Plan {
 }
 
 impl Layout {
-    /// The merges that are due. The second is for when the first cannot begin. `is_full` is about the node's volume.
-    pub(super) fn due(&self, is_full: bool) -> impl Iterator<Item = Plan> + use<> {
+    /// The merges that are due. The second is for when the first cannot begin.
+    pub(super) fn due(&self, need: Need) -> impl Iterator<Item = Plan> + use<> {
         let files = self.due_by_size();
         let is_whole = files == self.sizes.len() && self.base_bytes.is_none() && !self.is_merging;
         let by_size = (files > 1).then(|| self.plan(files, is_whole));
-        self.is_whole_due(is_full).then(|| self.plan(self.sizes.len(), true)).into_iter().chain(by_size)
+        self.is_whole_due(need).then(|| self.plan(self.sizes.len(), true)).into_iter().chain(by_size)
     }
 
     pub(super) fn is_overdue(&self) -> bool {
@@ -54,7 +64,7 @@ impl Layout {
         files
     }
 
-    fn is_whole_due(&self, is_full: bool) -> bool {
+    fn is_whole_due(&self, need: Need) -> bool {
         if self.is_merging {
             return false;
         }
@@ -63,7 +73,12 @@ impl Layout {
         };
         let newer_bytes: u64 = newer.iter().sum();
         // Each newer row may have replaced an older one.
-        let may_free_space = is_full && 64 * (self.hidden_bytes + newer_bytes) >= *oldest_bytes;
+        let may_free_space = self.hidden_bytes + newer_bytes
+            >= match need {
+                Need::None => (*oldest_bytes).max(16 * SMALL_BYTES.get() as u64),
+                Need::Soon => oldest_bytes / 8,
+                Need::Now => oldest_bytes / 64,
+            };
         self.base_bytes.is_some()
             || self.is_overdue()
             || 2 * self.hidden_bytes >= oldest_bytes + newer_bytes
@@ -95,8 +110,8 @@ mod tests {
         Layout { sizes: mib.iter().map(|mib| mib * MIB).collect(), ..Layout::default() }
     }
 
-    fn due(layout: &Layout, is_full: bool) -> Vec<(usize, bool)> {
-        layout.due(is_full).map(|plan| (plan.files, plan.is_whole)).collect()
+    fn due(layout: &Layout, need: Need) -> Vec<(usize, bool)> {
+        layout.due(need).map(|plan| (plan.files, plan.is_whole)).collect()
     }
 
     #[test]
@@ -105,32 +120,39 @@ mod tests {
         for _ in 0..4_096 {
             layout.sizes.insert(0, MIB);
             most_files = most_files.max(layout.sizes.len());
-            if let Some(plan) = layout.due(false).next() {
+            if let Some(plan) = layout.due(Need::None).next() {
                 layout.sizes.splice(..plan.files, [plan.needed_bytes]);
                 written += plan.needed_bytes;
             }
         }
-        assert!(most_files <= 19 && written <= 5 * 4_096 * MIB, "{most_files} {}", written / MIB);
+        assert!(most_files <= 19 && written <= 7 * 4_096 * MIB, "{most_files} {}", written / MIB);
     }
 
     #[test]
-    fn a_base_old_age_many_deletions_and_a_full_volume_each_merge_a_whole_table() {
-        assert_eq!(due(&of(&[2, 100]), false), []);
+    fn a_base_old_age_deletions_a_doubled_size_and_little_space_each_merge_a_whole_table() {
+        assert_eq!((due(&of(&[99, 100]), Need::None), due(&of(&[12, 100]), Need::Soon)), (vec![], vec![]));
         let old = Layout { unmerged_for: ERASURE_PERIOD.millis(), ..of(&[2, 100]) };
         let emptied = Layout { hidden_bytes: 51 * MIB, ..of(&[2, 100]) };
         let upgraded = Layout { base_bytes: Some(MIB), ..of(&[2, 100]) };
-        for (layout, is_full) in [(old, false), (emptied, false), (upgraded, false), (of(&[2, 100]), true)] {
-            assert_eq!(due(&layout, is_full), [(2, true)], "{layout:?}");
-            assert_eq!(due(&Layout { is_merging: true, ..layout }, is_full), []);
+        for (layout, need) in [
+            (old, Need::None),
+            (emptied, Need::None),
+            (upgraded, Need::None),
+            (of(&[100, 100]), Need::None),
+            (of(&[13, 100]), Need::Soon),
+            (of(&[2, 100]), Need::Now),
+        ] {
+            assert_eq!(due(&layout, need), [(2, true)], "{layout:?}");
+            assert_eq!(due(&Layout { is_merging: true, ..layout }, need), []);
         }
-        assert_eq!(due(&Layout { base_bytes: Some(MIB), ..of(&[]) }, false), [(0, true)]);
-        assert_eq!(due(&Layout { unmerged_for: Duration::MAX, ..of(&[100]) }, true), []);
+        assert_eq!(due(&Layout { base_bytes: Some(MIB), ..of(&[]) }, Need::None), [(0, true)]);
+        assert_eq!(due(&Layout { unmerged_for: Duration::MAX, ..of(&[100]) }, Need::Now), []);
     }
 
     #[test]
     fn the_newest_files_are_merged_while_the_whole_table_waits() {
         let layout = Layout { base_bytes: Some(900 * MIB), ..of(&[1, 1, 1, 1, 100]) };
-        assert_eq!(due(&layout, false), [(5, true), (4, false)]);
-        assert_eq!(Vec::from_iter(layout.due(false).map(|plan| plan.class)), [6, 3]);
+        assert_eq!(due(&layout, Need::None), [(5, true), (4, false)]);
+        assert_eq!(Vec::from_iter(layout.due(Need::None).map(|plan| plan.class)), [6, 3]);
     }
 }

@@ -23,6 +23,8 @@ pub(super) struct Merges {
     paused: Option<(u32, Instant)>,
     /// Whether the whole merge of a table is due, and does not fit.
     lacks_room: bool,
+    /// Such a table of which an eighth or more is deleted.
+    stuck_table: Option<u64>,
 }
 
 struct Running {
@@ -36,15 +38,20 @@ impl Disk {
     /// Removes replaced files, begins the merges that are due, and performs one step. Returns whether more work may be ready.
     pub(crate) fn merge(&self) -> Result<bool, Broken> {
         let merges = &mut *locked(&self.merges);
-        let mut contents = locked(&self.contents);
         self.health.check()?;
         if !self.has_sorted_files() {
             return Ok(false);
         }
-        contents.tables.remove_replaced().map_err(|error| self.health.fail_rows(&error))?;
+        let mut contents = locked(&self.contents);
+        let (folder, mut replaced) =
+            (contents.tables.folder.clone(), std::mem::take(&mut contents.tables.replaced));
+        // Removing a large file takes long.
+        drop(contents);
+        folder.remove_unread(&mut replaced).map_err(|error| self.health.fail_rows(&error))?;
+        let mut contents = locked(&self.contents);
+        contents.tables.replaced.append(&mut replaced);
         self.room.set_files(contents.file_usage());
         let tables = Vec::from_iter(contents.tables.all().map(|(number, listed)| (number, listed.clone())));
-        let folder = contents.tables.folder.clone();
         drop(contents);
         merges.begin_due(&tables, self.room.usage(), &folder);
         let running = merges.running.pop_front();
@@ -60,10 +67,13 @@ impl Disk {
 
     /// Lets a checkpoint help with the merges if they have fallen behind. It then takes longer, which slows the writes down.
     pub(super) fn catch_up_with_merges(&self) -> Result<(), Broken> {
-        let files = locked(&self.contents).tables.all().map(|(_, listed)| listed.stack.files().len()).max();
-        let excess = files.unwrap_or(0).saturating_sub(FILES_MAX.get());
-        for _ in 0..excess * STEPS_PER_EXCESS_FILE {
-            host::reached("a checkpoint waits for merges");
+        let is_behind = || {
+            locked(&self.contents)
+                .tables
+                .all()
+                .any(|(_, listed)| listed.stack.files().len() > FILES_MAX.get())
+        };
+        for _ in (0..CATCH_UP_STEPS).take_while(|_| is_behind()) {
             if !self.merge()? {
                 break;
             }
@@ -88,7 +98,7 @@ impl Disk {
         };
         match stepped {
             Ok(None) => merges.running.push_back(running),
-            Ok(Some(merged)) if self.commit_merged(&running, &merged)? => {}
+            Ok(Some(merged)) if self.commit_merged(&running, &merged, &mut merges.running)? => {}
             Ok(Some(_)) | Err(Error::Outdated) => {
                 host::reached("a merge has lost its replica");
                 running.merge.discard().map_err(|error| self.health.fail_rows(&error))?;
@@ -109,7 +119,12 @@ impl Disk {
     }
 
     /// Returns false if the table was deleted or replaced meanwhile.
-    fn commit_merged(&self, running: &Running, merged: &Merged) -> Result<bool, Broken> {
+    fn commit_merged(
+        &self,
+        running: &Running,
+        merged: &Merged,
+        others: &mut VecDeque<Running>,
+    ) -> Result<bool, Broken> {
         let contents = &mut *locked(&self.contents);
         self.health.check()?;
         let Some(listed) = contents.tables.find(running.table) else { return Ok(false) };
@@ -128,6 +143,10 @@ impl Disk {
                 .values_mut()
                 .filter(|head| head.table == running.table)
                 .for_each(|head| head.table = new);
+            others
+                .iter_mut()
+                .filter(|other| other.table == running.table)
+                .for_each(|other| other.table = new);
             contents.merged_bases.push((running.table, running.merge.written_bytes()));
             host::reached("rows have moved from state.redb to a sorted file");
         }
@@ -138,10 +157,8 @@ impl Disk {
 impl Merges {
     fn begin_due(&mut self, tables: &[(u64, Listed)], usage: Usage, folder: &sorted::Folder) {
         let (now_ms, base_rows) = (tables::now_ms(), tables.iter().map(|(_, listed)| listed.base_rows).sum());
-        // The pages of a B-tree are about half full.
-        let base_bytes = |listed: &Listed| {
-            (usage.state_live_bytes() / 2).div_ceil(u64::max(base_rows, 1)) * listed.base_rows
-        };
+        let base_bytes =
+            |listed: &Listed| usage.state_live_bytes().div_ceil(u64::max(base_rows, 1)) * listed.base_rows;
         let layout = |(number, listed): &(u64, Listed)| Layout {
             base_bytes: listed.stack.has_base().then(|| base_bytes(listed)),
             // A clock that was set back must not delay the erasure.
@@ -153,9 +170,16 @@ impl Merges {
         let mut layouts = Vec::from_iter(tables.iter().map(|table| (table, layout(table))));
         layouts.sort_by_key(|(_, layout)| Reverse((layout.is_overdue(), layout.sizes.len())));
         self.paused.take_if(|(_, until)| *until <= Instant::now());
-        self.lacks_room = self.paused.is_some();
+        (self.lacks_room, self.stuck_table) = (self.paused.is_some(), None);
         for ((table, listed), layout) in layouts {
-            let Some(plan) = layout.due(usage.is_full()).find(|plan| self.may_begin(*plan, usage)) else {
+            let Some(plan) = layout.due(usage.need()).find(|plan| self.may_begin(*plan, usage)) else {
+                let is_stuck = |plan: Plan| {
+                    plan.is_whole
+                        && !usage.takes_merge(plan.needed_bytes)
+                        && 7 * layout.hidden_bytes >= plan.needed_bytes
+                };
+                self.stuck_table =
+                    self.stuck_table.or(layout.due(usage.need()).any(is_stuck).then_some(*table));
                 continue;
             };
             let writer = folder.create(host::random());
@@ -194,11 +218,14 @@ impl Merges {
 
     fn usage(&self) -> MergeUsage {
         let written_bytes = self.running.iter().map(|running| running.merge.written_bytes()).sum();
-        MergeUsage { written_bytes, lacks_room: self.lacks_room }
+        // A running merge may free the room.
+        let stuck_table = self.stuck_table.filter(|_| self.running.is_empty());
+        MergeUsage { written_bytes, lacks_room: self.lacks_room, stuck_table }
     }
 }
 
 /// A table of a terabyte has about this many while its merges keep up.
 const FILES_MAX: Limit = Limit::new("sorted files of a table", 32, 2);
-const STEPS_PER_EXCESS_FILE: usize = 8;
+/// They write many times as much as a checkpoint, and still end long before a disk counts as stalled.
+const CATCH_UP_STEPS: usize = 64;
 const RETRY_AFTER: Duration = Duration::from_secs(60);

@@ -149,6 +149,9 @@ impl Disk {
         contents.file.commit(|write| state::write_format(write, version + 1).map(|()| Growth(0)))?;
         self.follow_commit(&mut contents)?;
         self.version.store(version, Ordering::Relaxed);
+        if self.has_sorted_files() {
+            self.room.begin_sorted_files();
+        }
         drop(contents);
         self.drain_journal(false).map(drop)
     }
@@ -263,6 +266,10 @@ impl Disk {
     /// Stores all that the replicas have applied.
     pub(crate) fn checkpoint(&self) -> Result<(), Broken> {
         self.catch_up_with_merges()?;
+        self.store_applied()
+    }
+
+    fn store_applied(&self) -> Result<(), Broken> {
         let mut contents = locked(&self.contents);
         self.health.check()?;
         self.unsaved.store(0, Ordering::Relaxed);
@@ -278,8 +285,8 @@ impl Disk {
 
     /// Shortens the next start. All replicas have stopped.
     pub(crate) fn close(&self) -> Result<(), Broken> {
-        self.checkpoint()?;
         self.discard_merges()?;
+        self.store_applied()?;
         self.drain_journal(true)?;
         locked(&self.contents).file.close();
         Ok(())

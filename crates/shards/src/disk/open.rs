@@ -15,7 +15,7 @@ use super::health::{describe, describe_rows};
 use super::journal::{self, Journal, LOG_BYTES_MIN, LogFile};
 use super::state::{self, CURRENT_FORMAT, Meta};
 use super::tables::Tables;
-use super::{Broken, Contents, Disk, Health, Machine, Room, Scrub, StateFile, aside};
+use super::{Broken, Contents, Disk, Health, Machine, Room, SORTED_VERSION, Scrub, StateFile, aside};
 use crate::error::OpenError;
 use crate::format::{Folder, VERSION};
 use crate::status::Problem;
@@ -26,9 +26,10 @@ pub(crate) fn folder_in(data_dir: &Path) -> PathBuf {
     data_dir.join("durable")
 }
 
-/// The log is created last, and shows that there was a state even if that file is lost.
+/// The log and the sorted files are created later, and show that there was a state even if that file is lost.
 pub(crate) fn has_files(folder: &Path) -> bool {
     [STATE, LOG].iter().any(|name| storage::exists(&folder.join(name)))
+        || storage::list(folder).is_ok_and(|names| names.iter().any(|name| sorted::is_own_file(name)))
 }
 
 impl Disk {
@@ -40,8 +41,16 @@ impl Disk {
             aside::remove(folder);
         }
         let Databases { journal, file, database, format, meta } = open_databases(folder, node)?;
-        // This comes first, because the files of a merge that was killed may fill the volume.
         let tables = open_tables(folder, &file, &database)?;
+        let remove_unlisted = || tables.remove_unlisted().map_err(|error| unusable_rows(folder, &error));
+        // The files of a merge that was killed may fill the volume. Otherwise they stay until the folder is known to be sound.
+        if room.is_low() {
+            remove_unlisted()?;
+            room.measured(storage::free_space(folder).ok(), 0);
+        }
+        if format > SORTED_VERSION {
+            room.begin_sorted_files();
+        }
         let database = make_room(folder, &room, &file, database).map_err(|error| unusable(folder, &error))?;
         let scrubber = |file: &DatabaseFile| {
             file.grow_sparsely();
@@ -50,6 +59,7 @@ impl Disk {
         let scrub = Scrub::new(scrubber(&journal.file)?, scrubber(&file)?, health.clone());
         // Only now that the format is known.
         let journal = journal.replay(folder, &meta, &health)?;
+        remove_unlisted()?;
         let file = StateFile::new(file, database, health.clone(), Arc::clone(&room));
         let disk = Arc::new(Self {
             identity: Mutex::new((meta.folder, meta.store)),
@@ -119,7 +129,9 @@ fn open_databases(folder: &Path, node: &NodeId) -> Result<Databases, OpenError> 
     }
     let new_journal = match has(STATE) {
         true => None,
-        false if has(LOG) => return Err(missing(STATE)),
+        false if has(LOG) || names.iter().any(|name| sorted::is_own_file(name)) => {
+            return Err(missing(STATE));
+        }
         false => Some(JournalFile::open(folder)?),
     };
     let opened = DatabaseFile::open(&folder.join(STATE), STATE_CACHE_BYTES, |new| {
@@ -150,10 +162,15 @@ fn open_tables(folder: &Path, file: &DatabaseFile, database: &Database) -> Resul
         .map_err(|error| unusable(folder, &file.classify(error)))?;
     let lists = lists.into_iter().flatten().map(|(table, list)| Ok((table, postcard::from_bytes(&list)?)));
     let malformed = |error: postcard::Error| damaged(folder, format!("{STATE} is damaged ({error})"));
-    Tables::open(folder, lists.collect::<Result<_, _>>().map_err(malformed)?).map_err(|error| match error {
+    Tables::open(folder, lists.collect::<Result<_, _>>().map_err(malformed)?)
+        .map_err(|error| unusable_rows(folder, &error))
+}
+
+fn unusable_rows(folder: &Path, error: &sorted::Error) -> OpenError {
+    match error {
         sorted::Error::Damaged { .. } => damaged(folder, error.to_string()),
-        error => OpenError::Disk { reason: describe_rows(&error) },
-    })
+        _ => OpenError::Disk { reason: describe_rows(error) },
+    }
 }
 
 /// Compacts the state if its free pages are the only space that is left. No replica reads it yet.

@@ -17,6 +17,7 @@ use netkernel::host::Limit;
 use storage::Space;
 use tokio::sync::Notify;
 
+use super::merge_plan::Need;
 use crate::status::Problem;
 use crate::sync::locked;
 
@@ -33,6 +34,8 @@ pub(crate) struct Usage {
     /// `None` where it cannot be measured. Commits then find out by failing.
     volume: Option<Volume>,
     is_full: bool,
+    /// Whether new rows go into sorted files, and so cannot use the free pages of `state.redb`.
+    has_sorted_files: bool,
     files: FileUsage,
     merges: MergeUsage,
     /// The size of `state.redb`.
@@ -51,6 +54,8 @@ pub(super) struct FileUsage {
     pub(super) listed_bytes: u64,
     /// The deleted rows within `listed_bytes`.
     pub(super) hidden_bytes: u64,
+    /// The files that are not the oldest of their table. They may have replaced as much.
+    pub(super) newer_bytes: u64,
     /// Files that only wait for their last reader.
     pub(super) replaced_bytes: u64,
     /// What a whole merge of the largest table writes.
@@ -62,6 +67,8 @@ pub(super) struct MergeUsage {
     /// The unfinished results. Each is about to replace at least as much.
     pub(super) written_bytes: u64,
     pub(super) lacks_room: bool,
+    /// A table with many deleted rows, which the full volume has no room to merge.
+    pub(super) stuck_table: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -121,6 +128,10 @@ impl Room {
         self.changed.notify_one();
     }
 
+    pub(super) fn begin_sorted_files(&self) {
+        locked(&self.usage).has_sorted_files = true;
+    }
+
     pub(super) fn set_files(&self, files: FileUsage) {
         let earlier = std::mem::replace(&mut locked(&self.usage).files, files);
         if earlier.replaced_bytes != files.replaced_bytes {
@@ -168,7 +179,7 @@ impl Usage {
 
     /// Whether a page of a snapshot leaves the room in which the node's other replicas work.
     pub(crate) fn takes_snapshot_page(self, bytes: u64) -> bool {
-        self.fits(0) && self.fits((2 * bytes + self.margin_bytes()).saturating_sub(self.reusable_bytes))
+        self.fits(0) && self.fits((2 * bytes + self.margin_bytes()).saturating_sub(self.free_page_bytes()))
     }
 
     /// About the size of the largest new replica whose snapshot [fits](Self::takes_snapshot_page), and that leaves room for merges.
@@ -176,14 +187,33 @@ impl Usage {
         let Some(volume) = self.volume else { return u64::MAX };
         let above_floor = volume.available_bytes.checked_sub(volume.floor_bytes());
         let snapshot_bytes = above_floor
-            .map_or(0, |bytes| (bytes + self.reusable_bytes).saturating_sub(self.margin_bytes()) / 2);
+            .map_or(0, |bytes| (bytes + self.free_page_bytes()).saturating_sub(self.margin_bytes()) / 2);
         snapshot_bytes
             .min(self.spare_bytes(volume).saturating_sub(volume.reserve_bytes() + self.margin_bytes()))
     }
 
-    /// Whether a merge may write this much. It may go below the floor, because it is the way out of a full volume.
+    /// Whether a merge may write this much. It must not make the volume full. Once that is full it may go below the floor,
+    /// because it is the way out.
     pub(super) fn takes_merge(self, bytes: u64) -> bool {
-        self.volume.is_none_or(|volume| volume.available_bytes >= bytes + volume.floor_bytes() / 2)
+        self.volume.is_none_or(|volume| {
+            let left_bytes =
+                if self.is_full { volume.floor_bytes() / 2 } else { volume.floor_bytes() * 3 / 2 };
+            volume.available_bytes >= bytes + left_bytes
+        })
+    }
+
+    pub(super) fn need(self) -> Need {
+        let freed_bytes = self.files.hidden_bytes + self.files.newer_bytes;
+        match self.volume {
+            _ if self.is_full => Need::Now,
+            Some(volume) if self.spare_bytes(volume) < volume.warning_bytes() + freed_bytes => Need::Soon,
+            _ => Need::None,
+        }
+    }
+
+    /// A table whose deleted rows can only be freed by replacing its replica.
+    pub(crate) fn stuck_table(self) -> Option<u64> {
+        self.merges.stuck_table.filter(|_| self.is_full && self.files.replaced_bytes == 0)
     }
 
     /// A count reads all rows, so it waits until a part of them has been deleted.
@@ -205,7 +235,8 @@ impl Usage {
     /// Whether only compaction can end the shortage. The free pages do not help: redb may prefer the holes of a sparse file.
     pub(super) fn needs_compaction(self) -> bool {
         let has_free_pages = self.volume.is_some_and(|volume| self.reusable_bytes >= volume.floor_bytes());
-        has_free_pages && !self.fits(self.margin_bytes())
+        let locked_bytes = self.reusable_bytes - self.free_page_bytes();
+        has_free_pages && !self.fits(self.margin_bytes().max(locked_bytes))
     }
 
     /// Whether the files should be reopened, which compacts them. Only new deletes are a reason to try that again.
@@ -229,6 +260,11 @@ impl Usage {
         used_bytes - free_bytes
     }
 
+    /// The least that the rows take: any newer file may only have replaced older rows.
+    pub(crate) fn least_live_bytes(self) -> u64 {
+        self.live_bytes().saturating_sub(self.files.newer_bytes)
+    }
+
     /// Whether copying `state.redb` is quick, and fits.
     pub(crate) fn has_small_state(self) -> bool {
         self.state_live_bytes() < SMALL_STATE_BYTES_MAX && self.fits(self.state_live_bytes())
@@ -238,9 +274,14 @@ impl Usage {
         self.used_bytes - self.reusable_bytes
     }
 
+    /// The free pages of `state.redb` that new rows can use, or that a rewrite is about to return.
+    fn free_page_bytes(self) -> u64 {
+        if self.has_sorted_files && !self.needs_rewrite() { 0 } else { self.reusable_bytes }
+    }
+
     /// What the rows can grow by, if the largest table is still to be merged. Space that is about to be freed counts.
     fn spare_bytes(self, volume: Volume) -> u64 {
-        let returning_bytes = self.reusable_bytes + self.files.replaced_bytes + self.merges.written_bytes;
+        let returning_bytes = self.free_page_bytes() + self.files.replaced_bytes + self.merges.written_bytes;
         (volume.available_bytes + returning_bytes).saturating_sub(self.files.merge_bytes)
     }
 

@@ -238,6 +238,66 @@ fn a_volume_is_full_while_a_merge_still_fits_and_deleting_ends_that() {
 }
 
 #[test]
+fn overwrites_never_make_a_volume_of_four_times_the_data_low() {
+    let volume = Volume::new(12);
+    let _process = volume.mount().enter();
+    let (disk, machine) = upgraded();
+    // 3 MB of rows, and 4 MB for the journal and the least warning.
+    volume.set_capacity(Some(16 << 20));
+    for round in 0..48 {
+        let first = 1_000 + round % 12 * 4;
+        store(&machine, first..first + 4, true);
+        disk.drain_journal(true).unwrap();
+        assert_eq!(measure(&disk), None, "in round {round}");
+        settle(&disk);
+    }
+    assert!(disk.room.usage().least_live_bytes() < 4 << 20);
+}
+
+#[test]
+fn old_rows_without_room_to_move_stay_where_they_are_until_there_is_room() {
+    let volume = Volume::new(13);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    (0..12).for_each(|round| store(&machine, 1_000 + 8 * round..1_008 + 8 * round, true));
+    disk.drain_journal(true).unwrap();
+    disk.upgrade(SORTED_VERSION).unwrap();
+    volume.set_capacity(Some(volume.used_bytes() + (5 << 20)));
+    measure(&disk);
+    assert!(!disk.merge().unwrap() && sorted_files().is_empty());
+    assert!(matches!(measure(&disk), Some(Problem::DiskLow { .. })));
+    volume.set_capacity(None);
+    measure(&disk);
+    settle(&disk);
+    assert_eq!((sorted_files().len(), current(&machine).len(), measure(&disk)), (1, 96, None));
+}
+
+#[test]
+fn a_restart_keeps_the_age_of_unmerged_files_and_a_stop_removes_an_unfinished_merge() {
+    let _process = Volume::new(14).mount().enter();
+    let (disk, machine) = upgraded();
+    (0..2).for_each(|_| store(&machine, 1_000..1_048, true));
+    let since =
+        |disk: &Disk| locked(&disk.contents).tables.all().next().unwrap().1.unmerged_since_ms.unwrap();
+    let before = since(&disk);
+    assert!(disk.merge().unwrap() && sorted_files().len() == 3);
+    disk.close().unwrap();
+    assert_eq!(sorted_files().len(), 2);
+    drop((disk, machine));
+    assert_eq!(since(&open_as("a").unwrap().0), before);
+}
+
+#[test]
+fn sorted_files_without_their_state_are_damage_and_no_new_folder() {
+    let _process = Volume::new(15).mount().enter();
+    store(&upgraded().1, [1], true);
+    let folder = Path::new(FOLDER);
+    storage::remove_files(&["state.redb", "journal.wal"].map(|name| folder.join(name))).unwrap();
+    assert!(has_files(folder) && matches!(open_as("a"), Err(OpenError::Damaged { .. })));
+    assert_eq!(sorted_files().len(), 1);
+}
+
+#[test]
 fn a_merge_that_runs_out_of_room_is_given_up_and_the_node_goes_on() {
     let volume = Volume::new(9);
     let _process = volume.mount().enter();
@@ -257,7 +317,7 @@ fn checkpoints_wait_for_merges_that_have_fallen_behind() {
     for number in 0..40 {
         store(&machine, [number], true);
     }
-    assert!(sorted_files().len() <= 34, "{}", sorted_files().len());
+    assert!(locked(&disk.contents).tables.files().len() <= 33);
     assert_eq!((current(&machine).len(), disk.health.check()), (40, Ok(())));
 }
 

@@ -55,12 +55,11 @@ impl Disk {
         self.follow_commit(contents).map(|()| true)
     }
 
-    /// Replaces both files of the journal, which keep old entries in their free space. A lagging replica may prevent that.
-    pub(crate) fn renew_journal(&self) -> Result<(), Broken> {
-        if let Some(scrubber) = self.journal.renew()? {
-            self.scrub.follow_journal(scrubber);
-        }
-        Ok(())
+    /// Replaces both files of the journal, which keep old entries in their free space. False if a lagging replica has prevented that.
+    pub(crate) fn renew_journal(&self) -> Result<bool, Broken> {
+        let Some(scrubber) = self.journal.renew()? else { return Ok(false) };
+        self.scrub.follow_journal(scrubber);
+        Ok(true)
     }
 
     pub(crate) fn counted(&self, live_bytes: u64) -> Result<(), Broken> {

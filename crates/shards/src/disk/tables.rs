@@ -21,7 +21,7 @@ pub(super) struct Tables {
     /// Files that only the stored lists still have.
     unlisted: Vec<Arc<SortedFile>>,
     /// Files that no stored list has. Each is removed when its last reader has gone.
-    replaced: Vec<Arc<SortedFile>>,
+    pub(super) replaced: Vec<Arc<SortedFile>>,
 }
 
 /// One table.
@@ -37,17 +37,21 @@ pub(super) struct Listed {
 }
 
 impl Tables {
-    /// Opens the listed files, and then removes all others.
+    /// Opens the listed files.
     pub(super) fn open(path: &Path, lists: BTreeMap<u64, FileList>) -> Result<Self, Error> {
         let (folder, mut by_number) = (Folder::new(path, limits()), BTreeMap::new());
-        let ids = BTreeSet::from_iter(lists.values().flat_map(|list| list.ids.iter().copied()));
         for (number, FileList { ids, unmerged_since_ms }) in lists {
             let files = ids.into_iter().map(|id| folder.open(id)).collect::<Result<_, _>>()?;
             let stack = Arc::new(Stack::new(files, None));
             by_number.insert(number, Listed { stack, unmerged_since_ms, ..Listed::default() });
         }
-        folder.remove_unlisted(|id| ids.contains(&id))?;
         Ok(Self { folder, by_number, changed: BTreeSet::new(), unlisted: Vec::new(), replaced: Vec::new() })
+    }
+
+    /// Removes what a crash has left.
+    pub(super) fn remove_unlisted(&self) -> Result<(), Error> {
+        let listed = self.files();
+        self.folder.remove_unlisted(|id| listed.contains_key(&id))
     }
 
     /// The rows of a table after the last change. A new table has what `state.redb` holds under its number.
@@ -145,10 +149,6 @@ impl Tables {
         }
     }
 
-    pub(super) fn remove_replaced(&mut self) -> Result<(), Error> {
-        self.folder.remove_unread(&mut self.replaced)
-    }
-
     /// The listed files by their ids. They do not count as readers.
     pub(super) fn files(&self) -> BTreeMap<u64, Weak<SortedFile>> {
         let files = self.by_number.values().flat_map(|listed| listed.stack.files());
@@ -160,6 +160,7 @@ impl Tables {
         for files in self.by_number.values().map(|listed| listed.stack.files()) {
             usage.listed_bytes += size(files);
             usage.hidden_bytes += hidden_bytes(files);
+            usage.newer_bytes += files.split_last().map_or(0, |(_oldest, newer)| size(newer));
             usage.merge_bytes = usage.merge_bytes.max(size(files) - hidden_bytes(files));
         }
         usage

@@ -53,7 +53,7 @@ impl Audits {
 
 /// The side of every replica.
 impl Node {
-    /// Hashes the marked rows of one replica at a time. They keep redb from reusing pages, so they are taken even if nobody asks.
+    /// Hashes the marked rows of one replica at a time. They keep replaced rows on the disk, so they are taken even if nobody asks.
     pub(super) async fn hash_marked_rows(self: Arc<Self>) -> Result<(), Broken> {
         loop {
             let _elapsed = tokio::time::timeout(UNASKED_MAX, self.audits.is_wanted.notified()).await;

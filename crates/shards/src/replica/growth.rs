@@ -165,21 +165,26 @@ impl Shard {
         let layout = Arc::clone(&node.layout.borrow());
         let members = layout.preferences.first().into_iter().flatten();
         let staying = members.filter(|member| layout.present.get(*member).is_some_and(|at| !at.is_stopping));
-        Ok(route.depth < depth_for(staying.count()) || Self::bytes(node, route) > node.settings.shard_bytes)
+        // A split cannot be undone, so replaced rows must not cause one.
+        let least_bytes = Self::share(node, route, node.disk.room.usage().least_live_bytes());
+        Ok(route.depth < depth_for(staying.count()) || least_bytes > node.settings.shard_bytes)
     }
 
     /// An estimate: keys are spread evenly, so a shard has its share of this node's rows.
-    fn bytes(node: &Node, route: Route) -> u64 {
+    fn share(node: &Node, route: Route, node_bytes: u64) -> u64 {
         let share = |depth: u8| u64::from(SHARDS_MAX >> depth);
         let shards = node.shards();
         let all: u64 =
             shards.iter().filter_map(|shard| shard.shape().ok()).map(|shape| share(shape.depth)).sum();
-        node.disk.room.usage().live_bytes() / all.max(1) * share(route.depth)
+        node_bytes / all.max(1) * share(route.depth)
     }
 
     /// Why it cannot begin a split now.
     pub(super) fn split_obstacle(&self, node: &Node, route: Route) -> Option<String> {
-        let (layout, bytes) = (Arc::clone(&node.layout.borrow()), Self::bytes(node, route) / 2);
+        let (layout, bytes) = (
+            Arc::clone(&node.layout.borrow()),
+            Self::share(node, route, node.disk.room.usage().live_bytes()) / 2,
+        );
         let full = layout.present.iter().find(|(_, present)| present.is_full).map(|(member, _)| member);
         if node.context.application.splitting().is_none() {
             Some("its application does not support that".to_owned())

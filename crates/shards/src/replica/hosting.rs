@@ -20,6 +20,8 @@ use crate::sync::locked;
 
 /// A snapshot that is being written to a table of its own.
 pub(super) struct Staging {
+    /// When its last page was stored.
+    used: Instant,
     transfer: u64,
     table: u64,
     pages: u64,
@@ -301,13 +303,19 @@ impl Node {
                 (shard.replica.status().applied, staged.map_or(0, |staged| staged.bytes));
             *locked(&shard.last_shortage) = Some(Shortage { applied, staged_bytes, at: Instant::now() });
             if staged.is_some() {
-                self.spawn(Arc::clone(self).yield_to_snapshot(Arc::clone(shard), staged_bytes));
+                self.spawn(Arc::clone(self).yield_replica(Arc::clone(shard), "snapshot", staged_bytes));
             }
             return self.unstage(staging.take()).await.map(|()| false);
         }
         if page == 0 && !shard.machine.log.is_closed() {
-            self.unstage(staging.replace(Staging { transfer, table: host::random(), pages: 0, bytes: 0 }))
-                .await?;
+            self.unstage(staging.replace(Staging {
+                transfer,
+                table: host::random(),
+                pages: 0,
+                bytes: 0,
+                used: Instant::now(),
+            }))
+            .await?;
         }
         let Some(staging) =
             staging.as_mut().filter(|staging| (staging.transfer, staging.pages) == (transfer, page))
@@ -321,12 +329,20 @@ impl Node {
             return Ok(false);
         }
         (staging.pages, staging.bytes) = (staging.pages + 1, staging.bytes + bytes as u64);
+        staging.used = Instant::now();
         self.pages_staged.fetch_add(1, Ordering::Relaxed);
         Ok(true)
     }
 
-    /// Deletes a replica whose snapshot does not fit beside its rows, by the rule for damaged files. Its leader then adds a new one.
-    async fn yield_to_snapshot(self: Arc<Self>, shard: Arc<Shard>, staged_bytes: u64) -> Result<(), Broken> {
+    /// Deletes a replica if a `copy` of its rows does not fit beside them, by the rule for damaged files. Its leader then adds a new one.
+    ///
+    /// That is futile if the replica takes less than `staged_bytes`, which were not enough for the copy.
+    pub(super) async fn yield_replica(
+        self: Arc<Self>,
+        shard: Arc<Shard>,
+        copy: &str,
+        staged_bytes: u64,
+    ) -> Result<(), Broken> {
         let (disk, table) = (Arc::clone(&self.disk), shard.machine.rows.stored().table);
         // In version 1 any torn write makes another voter wait for this one's answer.
         if disk.version() == 1 || shard.is_yielding.swap(true, Ordering::SeqCst) {
@@ -340,10 +356,19 @@ impl Node {
             false => rebuild::obstacle(&*self.context.net, &others).await,
         };
         let Some(obstacle) = obstacle else {
-            tracing::warn!(shard = shard.number, "replacing a replica to make room for its snapshot");
+            tracing::warn!(
+                shard = shard.number,
+                copy,
+                "replacing a replica to make room for a copy of its rows"
+            );
             return self.delete_closed(shard).await;
         };
-        tracing::warn!(shard = shard.number, obstacle, "no room for a snapshot: add disk space");
+        tracing::warn!(
+            shard = shard.number,
+            copy,
+            obstacle,
+            "no room for a copy of a replica: add disk space"
+        );
         shard.is_yielding.store(false, Ordering::SeqCst);
         Ok(())
     }
@@ -367,6 +392,12 @@ impl Node {
         Ok(vote)
     }
 
+    /// A new leader may have brought the replica up to date from its log.
+    pub(super) async fn drop_abandoned_snapshot(&self, shard: &Shard) -> Result<(), Broken> {
+        let Ok(mut staging) = shard.staging.try_lock() else { return Ok(()) };
+        self.unstage(staging.take_if(|staging| staging.used.elapsed() >= STAGING_LIFE)).await
+    }
+
     async fn unstage(&self, staged: Option<Staging>) -> Result<(), Broken> {
         let (Some(Staging { table, .. }), disk) = (staged, Arc::clone(&self.disk)) else { return Ok(()) };
         self.disk.health.blocking(move || disk.unstage(table)).await
@@ -380,3 +411,5 @@ const LEASE: Duration = Duration::from_secs(1);
 pub(super) const REQUEST_WITHIN: Duration = Duration::from_secs(5);
 /// How long a snapshot that did not fit is refused, unless the volume has much more room.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(60);
+/// Far longer than a leader waits between two pages of a snapshot.
+const STAGING_LIFE: Duration = Duration::from_secs(600);

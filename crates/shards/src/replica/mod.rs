@@ -156,6 +156,7 @@ impl Node {
         node.spawn(Arc::clone(&node).watch_room());
         node.spawn(Arc::clone(&node).scrub());
         node.spawn(Arc::clone(&node).merge_files());
+        node.spawn(Arc::clone(&node).free_replicas());
         node.spawn(Arc::clone(&node).return_space());
         node.tasks.spawn(heartbeat::run(Arc::clone(&node)));
         node.tasks.spawn(heartbeat::follow_sessions(Arc::clone(&node)));

@@ -113,20 +113,31 @@ impl Node {
         }
     }
 
+    /// Frees what no merge can: abandoned snapshots, and a replica that is too large to be merged on this volume.
+    pub(super) async fn free_replicas(self: Arc<Self>) -> Result<(), Broken> {
+        let mut stuck_before = None;
+        loop {
+            tokio::time::sleep(FREEING_TICK).await;
+            let stuck = self.disk.room.usage().stuck_table();
+            for shard in self.shards() {
+                self.drop_abandoned_snapshot(&shard).await?;
+                if stuck == stuck_before && stuck == Some(shard.machine.rows.stored().table) {
+                    Arc::clone(&self).yield_replica(shard, "merge", 0).await?;
+                }
+            }
+            stuck_before = stuck;
+        }
+    }
+
     /// Returns the space of deleted rows in the databases to the volume, and erases what their free space holds.
     pub(super) async fn return_space(self: Arc<Self>) -> Result<(), Broken> {
-        // The first renewal comes early, for a node that is restarted often.
-        let mut renewal_at = Instant::now() + ERASURE_PERIOD.millis() / 72;
+        // The first renewal comes early, for a node that is restarted often. So does the next after one that has failed.
+        let (period, soon) = (ERASURE_PERIOD.millis(), ERASURE_PERIOD.millis() / 72);
+        let mut renewal_at = Instant::now() + soon;
         loop {
             tokio::time::sleep(TICK).await;
             while self.disk.has_sorted_files() && self.on_disk(Disk::delete_merged_rows).await? {
                 tokio::time::sleep(REWRITE_PAUSE).await;
-            }
-            let is_renewing = self.disk.has_sorted_files() && renewal_at <= Instant::now();
-            if is_renewing {
-                renewal_at = Instant::now() + ERASURE_PERIOD.millis();
-                self.on_disk(Disk::renew_journal).await?;
-                host::reached("the journal is renewed");
             }
             if self.disk.room.usage().needs_count() {
                 let mut live_bytes = 0;
@@ -139,15 +150,26 @@ impl Node {
                 self.on_disk(move |disk| disk.counted(live_bytes)).await?;
             }
             let usage = self.disk.room.usage();
-            if usage.needs_rewrite() || (is_renewing && usage.has_small_state()) {
+            if usage.needs_rewrite() {
                 self.rewrite().await?;
             } else if usage.needs_reopening() && self.may_pause() {
                 return Err(self.disk.health.fail("the disk is full, so the files are closed and compacted"));
+            } else if self.disk.has_sorted_files() && renewal_at <= Instant::now() {
+                renewal_at = Instant::now() + if self.renew().await? { period } else { soon };
             }
         }
     }
 
-    async fn rewrite(&self) -> Result<(), Broken> {
+    /// Copies the journal and `state.redb`, without their free space. Returns whether it could.
+    async fn renew(&self) -> Result<bool, Broken> {
+        host::reached("the journal is renewed");
+        Ok(self.on_disk(Disk::renew_journal).await?
+            && self.disk.room.usage().has_small_state()
+            && self.rewrite().await?)
+    }
+
+    /// Returns false if it was abandoned.
+    async fn rewrite(&self) -> Result<bool, Broken> {
         let mut step = self.on_disk(|disk| disk.rewrite(true)).await?;
         while step == Rewrite::Running {
             tokio::time::sleep(REWRITE_PAUSE).await;
@@ -159,7 +181,7 @@ impl Node {
         if step == Rewrite::Abandoned {
             tokio::time::sleep(REWRITE_RETRY).await;
         }
-        Ok(())
+        Ok(step == Rewrite::Done)
     }
 
     /// The disks of a shard fill together. Chance keeps their nodes apart, and each waits much longer while another is absent.
@@ -193,6 +215,7 @@ fn has_room(membership: &Membership, is_full: impl Fn(&NodeId) -> Option<bool>) 
 }
 
 const TICK: Duration = Duration::from_secs(2);
+const FREEING_TICK: Duration = Duration::from_secs(30);
 const MERGE_TICK: Duration = Duration::from_secs(10);
 const SCRUB_PASS_MAX: Duration = Duration::from_secs(7 * 86_400);
 const SCRUB_REST: Limit = Limit::new("ms between scrubs", 60_000, 1_000);

@@ -66,6 +66,25 @@ fn the_head_of_a_queue_is_found_without_passing_all_that_was_deleted() {
     }
 }
 
+/// A scan that fails stands for one that is still running.
+#[test]
+fn a_newer_stack_inherits_the_part_of_a_long_gap_that_a_scan_has_passed() {
+    let disk = Disk::new(0);
+    let (_process, folder) = (disk.mount().enter(), Folder::new(Path::new("/"), Limits::default()));
+    let base = Memory::new(rows(0..9_000));
+    let stack = write(&Stack::new(Vec::new(), Some(base.clone())), &folder, 1, &delete(0..8_999)).unwrap();
+    let file = Path::new("/0000000000000001.sorted");
+    let offset = usize::try_from(stack.files()[0].size() * 2 / 3).unwrap();
+    disk.corrupt(file, |bytes| bytes[offset] ^= 1).unwrap();
+    assert!(stack.scan(&[], END, Order::Ascending).unwrap().next().unwrap().is_err());
+    disk.corrupt(file, |bytes| bytes[offset] ^= 1).unwrap();
+
+    let stack = write(&stack, &folder, 2, &set(rows([9_000]))).unwrap();
+    base.passed.store(0, Ordering::Relaxed);
+    assert_eq!(stack.scan(&[], END, Order::Ascending).unwrap().next().unwrap().unwrap().key(), key(8_999));
+    assert!(base.passed.load(Ordering::Relaxed) < 5_500);
+}
+
 #[test]
 fn a_replaced_file_stays_until_its_last_reader_has_gone() {
     let (_process, folder) = (Disk::new(0).mount().enter(), root());

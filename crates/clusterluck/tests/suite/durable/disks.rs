@@ -205,6 +205,8 @@ fn the_bytes_of_deleted_keys_leave_the_folders_of_an_idle_store_within_a_day() {
         for number in 0..16 {
             set(&site, number).await?;
         }
+        // The early renewal of the journal passes.
+        site.world.run_for(1_200 * SECOND).await;
         store_secret(&site).await?;
         site.world.run_for(60 * SECOND).await;
         assert_eq!(site.on("n1", |app| async move { app.notes.delete_prefix("ad").await }).await??, 1);
@@ -324,6 +326,29 @@ fn a_full_node_hands_over_and_its_shards_stop_growing_only_when_a_quorum_needs_i
         site.world.repair_disk(&leader);
         site.world.run_for(3 * SECOND).await;
         assert_eq!(site.call("n1", "ada", [Write("three".into())]).await?, ["one", "three"]);
+        Ok(())
+    });
+}
+
+#[tier::slow]
+#[test]
+fn a_replica_that_has_no_room_to_merge_its_deletions_is_replaced() {
+    in_a_world(|world| async move {
+        let service = |builder| App::start_with(builder, |all| all.shards(1), |kind| kind);
+        let site = Site::of(&world, world.start(3, service).await?).await?;
+        world.limit_disk("n3", CAPACITY_BYTES);
+        let values = (22 << 20) / VALUE_BYTES;
+        for number in 0..values {
+            set(&site, number).await?;
+            world.run_for(SECOND / 10).await;
+        }
+        world.run_for(10 * SECOND).await;
+        remove(&site, 0..values / 2).await?;
+        world.run_for(20 * SECOND).await;
+        assert!(is_full(&status(&site, "n3").await.unwrap()));
+        until(&site, "n3", 120, |status| !is_full(status) && status.shards.first().is_some_and(is_whole))
+            .await;
+        assert!(available_bytes(&site, "n3").await > CAPACITY_BYTES / 2);
         Ok(())
     });
 }
