@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn outdated_members_are_named_with_what_can_still_be_done() {
         assert_eq!(reported(|_| {}).0.findings, []);
-        for (version, advice) in [(1, VERSION_WAITS), (3, VERSION_WAITS), (4, VERSION_ROSE)] {
+        for (version, advice) in [(1, VERSION_WAITS), (4, VERSION_WAITS), (5, VERSION_ROSE)] {
             let birch = vec![NodeId::new("birch").unwrap()];
             let (status, _) = reported(|store| (store.version, store.outdated) = (version, birch));
             assert!(status.findings[0].problem.ends_with("birch"));

@@ -54,8 +54,8 @@ pub(super) struct FileUsage {
     pub(super) listed_bytes: u64,
     /// The deleted rows within `listed_bytes`.
     pub(super) hidden_bytes: u64,
-    /// The files that are not the oldest of their table. They may have replaced as much.
-    pub(super) newer_bytes: u64,
+    /// All files but the largest of each table. So much may be versions of the same rows.
+    pub(super) overlap_bytes: u64,
     /// Files that only wait for their last reader.
     pub(super) replaced_bytes: u64,
     /// What a whole merge of the largest table writes.
@@ -203,7 +203,7 @@ impl Usage {
     }
 
     pub(super) fn need(self) -> Need {
-        let freed_bytes = self.files.hidden_bytes + self.files.newer_bytes;
+        let freed_bytes = self.files.hidden_bytes + self.files.overlap_bytes;
         match self.volume {
             _ if self.is_full => Need::Now,
             Some(volume) if self.spare_bytes(volume) < volume.warning_bytes() + freed_bytes => Need::Soon,
@@ -260,9 +260,9 @@ impl Usage {
         used_bytes - free_bytes
     }
 
-    /// The least that the rows take: any newer file may only have replaced older rows.
+    /// The least that the rows take, once their tables are merged.
     pub(crate) fn least_live_bytes(self) -> u64 {
-        self.live_bytes().saturating_sub(self.files.newer_bytes)
+        self.live_bytes().saturating_sub(self.files.overlap_bytes)
     }
 
     /// Whether copying `state.redb` is quick, and fits.

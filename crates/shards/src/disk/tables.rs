@@ -160,7 +160,7 @@ impl Tables {
         for files in self.by_number.values().map(|listed| listed.stack.files()) {
             usage.listed_bytes += size(files);
             usage.hidden_bytes += hidden_bytes(files);
-            usage.newer_bytes += files.split_last().map_or(0, |(_oldest, newer)| size(newer));
+            usage.overlap_bytes += size(files) - files.iter().map(|file| file.size()).max().unwrap_or(0);
             usage.merge_bytes = usage.merge_bytes.max(size(files) - hidden_bytes(files));
         }
         usage

@@ -51,9 +51,23 @@ async fn rot(site: &Site, node: &str) -> sim::Result {
     damage_secret(site, node, Damage::Bit).await
 }
 
+/// Flips a bit in the footer of the file with the line. A start reads only that.
+async fn rot_footer(site: &Site, node: &str) -> sim::Result {
+    for (path, bytes) in files(site, node).await? {
+        if is_sorted(&path) && bytes.windows(SECRET.len()).any(|window| window == SECRET.as_bytes()) {
+            assert!(site.world.damage_file(node, &path, Damage::Bit, Place::Offset(bytes.len() as u64 - 1)));
+        }
+    }
+    Ok(())
+}
+
+fn is_sorted(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "sorted")
+}
+
 async fn damage_secret(site: &Site, node: &str, damage: Damage) -> sim::Result {
     let mut places = places_of_secret(site, node).await?;
-    places.retain(|(path, _)| path.extension().is_some_and(|extension| extension == "sorted"));
+    places.retain(|(path, _)| is_sorted(path));
     assert!(!places.is_empty(), "{node} has not stored the line");
     for (path, at) in places {
         assert!(site.world.damage_file(node, path.to_str().unwrap(), damage, Place::Offset(at as u64)));
@@ -119,16 +133,19 @@ async fn available_bytes(site: &Site, node: &str) -> u64 {
 #[test]
 fn the_scrub_finds_a_byte_that_rots_on_a_running_leader_and_the_node_is_rebuilt() {
     on_nodes(3, |site| async move {
-        store_secret(&site).await?;
+        // A large value has a block of its own, which nothing else reads.
+        let line = format!("{SECRET}{}", " ".repeat(8_000));
         let (leader, other) = site.leader("n1", "ada").await;
-        rot(&site, &leader).await?;
+        site.call("n1", "ada", [Write(line.clone())]).await?;
+        site.world.run_for(12 * SECOND).await;
+        damage_secret(&site, &leader, Damage::Bit).await?;
         until(&site, &leader, 90, is_rebuilt).await;
         until(&site, &other, 10, |status| status.disk.scrub_passes > 0 && status.disk.rebuilds == 0).await;
         let names =
             site.on(&leader, |_| async { storage::list(Path::new("/data/durable")).unwrap() }).await?;
         assert!(names.contains(&"state.redb.damaged".to_owned()), "{names:?}");
         site.world.kill(&other);
-        assert_eq!(site.lines(&leader, "ada").await, [SECRET]);
+        assert_eq!(site.lines(&leader, "ada").await, [line]);
         Ok(())
     });
 }
@@ -159,7 +176,7 @@ fn a_node_with_an_unreadable_sector_is_rebuilt() {
 fn a_founder_that_starts_damaged_keeps_its_files_until_the_others_have_a_quorum() {
     on_nodes(3, |site| async move {
         store_secret(&site).await?;
-        rot(&site, "n1").await?;
+        rot_footer(&site, "n1").await?;
         ["n1", "n2"].iter().for_each(|node| site.world.kill(node));
         site.world.restart("n1");
         site.world.run_for(8 * SECOND).await;
@@ -176,7 +193,7 @@ fn a_damaged_majority_keeps_its_files_until_an_operator_recovers_the_store() {
     on_nodes(3, |site| async move {
         store_secret(&site).await?;
         for node in ["n1", "n2"] {
-            rot(&site, node).await?;
+            rot_footer(&site, node).await?;
         }
         ["n1", "n2"].iter().for_each(|node| site.world.kill(node));
         ["n1", "n2"].iter().for_each(|node| site.world.restart(node));
@@ -268,15 +285,14 @@ fn disks_that_fill_together_warn_and_then_reject_only_writes_that_add_data() {
     on_nodes(3, |site| async move {
         site.world.members().iter().for_each(|node| site.world.limit_disk(node, CAPACITY_BYTES));
         let (mut stored, mut has_warned) = (0, false);
-        let error = loop {
-            match set(&site, stored).await {
-                Ok(()) => stored += 1,
-                Err(error) => break error,
-            }
+        while set(&site, stored).await.is_ok() {
+            stored += 1;
             site.world.run_for(SECOND / 50).await;
             let problems = status(&site, "n1").await.unwrap().problems;
             has_warned |= matches!(problems[..], [Problem::DiskLow { .. }]);
-        };
+        }
+        // A full leader hands over, so the outcome of the first write that fails may be unknown.
+        let error = set(&site, stored).await.unwrap_err();
         assert!(error.is_disk_full() && has_warned, "{error}");
         for node in site.world.members() {
             assert!(available_bytes(&site, &node).await < CAPACITY_BYTES / 5);
