@@ -206,8 +206,9 @@ fn a_large_shard_splits_by_itself() {
         let site = Site { world: world.clone(), nodes };
         world.run_for(90 * SECOND).await;
         assert_eq!(site.depths("n1").await.len(), 1);
+        // Only its largest file counts, and a checkpoint may fall between these writes.
         for key in KEYS {
-            site.put("n1", key, 1, &"x".repeat(50_000)).await?;
+            site.put("n1", key, 1, &"x".repeat(100_000)).await?;
         }
         world.run_for(90 * SECOND).await;
         assert!(site.depths("n1").await.len() > 1);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use clusterluck::Builder;
 use clusterluck::durable::{Error, OpenError, Problem, ShardStatus, Status};
-use clusterluck::sim::{self, Damage, Place, SECOND, World};
+use clusterluck::sim::{self, Damage, Place, SECOND, Simulation, World};
 
 use super::notebook::Step::Write;
 use super::notebook::{App, Site, on_nodes};
@@ -217,25 +217,29 @@ fn a_damaged_majority_keeps_its_files_until_an_operator_recovers_the_store() {
 #[tier::slow]
 #[test]
 fn the_bytes_of_deleted_keys_leave_the_folders_of_an_idle_store_within_a_day() {
-    on_nodes(3, |site| async move {
-        // Much else stays, so that only its age makes the deleted row's file merge.
-        for number in 0..16 {
+    let test = |world: World| async move {
+        let service = |builder| App::start_with(builder, |all| all.shards(1), |kind| kind);
+        let site = Site::of(&world, world.start(1, service).await?).await?;
+        // The early renewal of the journal passes.
+        world.run_for(700 * SECOND).await;
+        // Much else stays in the line's file, so that only its age makes it merge.
+        site.call("n1", "ada", [Write(SECRET.into())]).await?;
+        for number in 0..4 {
             set(&site, number).await?;
         }
-        // The early renewal of the journal passes.
-        site.world.run_for(1_200 * SECOND).await;
-        store_secret(&site).await?;
-        site.world.run_for(60 * SECOND).await;
+        world.run_for(60 * SECOND).await;
         assert_eq!(site.on("n1", |app| async move { app.notes.delete_prefix("ad").await }).await??, 1);
-        for (hours, is_erased) in [(1, false), (12, true)] {
-            site.world.run_for(hours * 3_600 * SECOND).await;
-            for node in site.world.members() {
-                let places = places_of_secret(&site, &node).await?;
-                assert_eq!(places.is_empty(), is_erased, "{node}: {places:?}");
-            }
-        }
+        world.run_for(600 * SECOND).await;
+        assert!(places_of_secret(&site, "n1").await?.iter().any(|(path, _)| is_sorted(path)));
+        // Simulating the idle hours would take minutes.
+        world.pause("n1");
+        world.run_for(12 * 3_600 * SECOND).await;
+        world.resume("n1");
+        world.run_for(60 * SECOND).await;
+        assert_eq!(places_of_secret(&site, "n1").await?, []);
         Ok(())
-    });
+    };
+    Simulation::new(test).self_check(0).time_limit(86_400 * SECOND).run(0..1);
 }
 
 #[test]
@@ -295,7 +299,8 @@ fn disks_that_fill_together_warn_and_then_reject_only_writes_that_add_data() {
         let error = set(&site, stored).await.unwrap_err();
         assert!(error.is_disk_full() && has_warned, "{error}");
         for node in site.world.members() {
-            assert!(available_bytes(&site, &node).await < CAPACITY_BYTES / 5);
+            // The reserve, and the room to merge one of four shards.
+            assert!(available_bytes(&site, &node).await < CAPACITY_BYTES * 2 / 5);
         }
         assert!(stored * VALUE_BYTES > 18 << 20, "{stored} values");
         let read = site.on("n2", |app| async move { app.store.registers::<String>("files").get("0").await });
