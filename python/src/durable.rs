@@ -39,6 +39,7 @@ struct Home {
 #[pyo3(from_item_all)]
 pub(crate) struct Settings {
     delete_after: Option<f64>,
+    idempotency_ttl: Option<f64>,
     turn_timeout: f64,
     /// The first and the longest delay, and after how many failures an item is set aside.
     retry: Option<(f64, f64, Option<u32>)>,
@@ -59,6 +60,9 @@ pub(crate) fn kind(
     kind = kind.turn_timeout(turn_timeout.saturating_add(BEGINS_WITHIN));
     if let Some(idle) = settings.delete_after {
         kind = kind.delete_after(seconds(idle)?);
+    }
+    if let Some(time) = settings.idempotency_ttl {
+        kind = kind.idempotency_ttl(seconds(time)?);
     }
     if let Some((first, longest, set_aside_after)) = settings.retry {
         let retry = Retry::default().backoff(seconds(first)?, seconds(longest)?);

@@ -58,6 +58,7 @@ pub(crate) struct Options {
     pub(crate) idle: Duration,
     pub(crate) mailbox: usize,
     pub(crate) delete_after: Option<Duration>,
+    pub(crate) idempotency_ttl: Duration,
     pub(crate) inbox: usize,
     pub(crate) turn_timeout: Duration,
     pub(crate) retry: Retry,
@@ -85,6 +86,7 @@ impl Options {
             idle: IDLE,
             mailbox: MAILBOX,
             delete_after: None,
+            idempotency_ttl: IDEMPOTENCY_TTL,
             inbox: INBOX,
             turn_timeout: TIMEOUT_MAX,
             retry: Retry::default(),
@@ -251,6 +253,16 @@ impl<S: GenServer + Wire> Kind<S> {
         self
     }
 
+    /// How long a used [idempotency key](crate::DurableCall::idempotency_key) is remembered, with its reply. Default a day.
+    ///
+    /// It is at least an hour, which outlasts the retries of one call. A transaction gets the longest time of its kinds. A change
+    /// applies to later calls. Time without a leader does not count.
+    #[must_use]
+    pub fn idempotency_ttl(mut self, time: Duration) -> Self {
+        self.untyped.options.idempotency_ttl = time.clamp(2 * TIMEOUT_MAX, IDEMPOTENCY_TTL_MAX);
+        self
+    }
+
     /// Gives the servers on this node a value that is not part of their state, such as a connection pool. They get it by its
     /// type, from [`Cx::resource`](genserver::Cx::resource).
     #[must_use]
@@ -387,3 +399,7 @@ const IDLE: Duration = Duration::from_secs(60);
 const MAILBOX: usize = 1_024;
 /// Far above a burst that a healthy key works off, so that only a blocked or overwhelmed key pushes back.
 pub(crate) const INBOX: usize = 16_384;
+/// As most payment APIs.
+pub(crate) const IDEMPOTENCY_TTL: Duration = Duration::from_secs(86_400);
+/// A thousand years, so that no sum of times overflows.
+const IDEMPOTENCY_TTL_MAX: Duration = Duration::from_secs(365_000 * 86_400);

@@ -179,6 +179,7 @@ class Node(Caller):
         version: int = 1,
         upgrades: Mapping[int, Upgrade] | None = None,
         delete_after: float | None = None,
+        idempotency_ttl: float | None = None,
         turn_timeout: float = TURN_TIMEOUT,
         retry: Retry | None = None,
         indexes: Mapping[str, str | Sequence[str]] | None = None,
@@ -190,7 +191,8 @@ class Node(Caller):
 
         `begin` creates the object of a key that has never changed. `upgrades[1]` converts the stored fields of version 1 into
         those of version 2, and so on up to `version`. `delete_after` deletes a key that has had no message for that many
-        seconds, and has no reminder.
+        seconds, and has no reminder. `idempotency_ttl` is for how many seconds an idempotency key is remembered: a day by default,
+        and at least an hour.
 
         A turn whose handler runs for `turn_timeout` seconds is rolled back. The wait for a thread does not count. `retry` is the
         policy for reminders and messages whose turn has failed.
@@ -203,6 +205,7 @@ class Node(Caller):
         hosted = HostedKind(StateClass(server, begin, version, upgrades or {}), self._servers.coroutines)
         indexed = [hosted.state.index(name, fields) for name, fields in (indexes or {}).items()]
         how = {"delete_after": delete_after, "turn_timeout": turn_timeout, "retry": policy, "indexes": indexed}
+        how["idempotency_ttl"] = idempotency_ttl
         # Messages may come as soon as it is spawned. A second kind of this name is rejected below, and the first keeps running.
         is_first = self._servers.durable_kinds.setdefault(kind, hosted) is hosted
         try:

@@ -51,8 +51,9 @@ impl<R> DurableCall<R> {
         self
     }
 
-    /// Makes the same message with the same idempotency key take effect once for at least a day, whichever process sends it. Every
-    /// such call gets the first reply. An idempotency key has 1 to 255 bytes, and belongs to one durable key.
+    /// Makes the same message with the same idempotency key take effect once, whichever process sends it. Every such call gets the
+    /// first reply, for a day or the kind's [`idempotency_ttl`](crate::Kind::idempotency_ttl).
+    /// An idempotency key has 1 to 255 bytes, and belongs to one durable key.
     pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
         self.idempotency_key = Some(key.into());
         self

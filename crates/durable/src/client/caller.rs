@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::select_ok;
 use genserver::{System, Wire};
 use keyed::Owners;
 use netkernel::NodeId;
@@ -165,13 +166,23 @@ impl Caller {
     /// [`Error::Unavailable`], with the reason.
     pub async fn ready(&self, within: Duration) -> Result<(), Error> {
         let deadline = self.0.deadline(Some(within));
-        let nothing = Operation::Scan {
-            prefix: NO_KIND.to_owned(),
-            from: bytes::Bytes::new(),
-            limit: 1,
-            with_states: false,
-        };
-        self.0.ask_all::<Page>(&nothing, deadline).await.map(drop)
+        self.0.ask_all::<Page>(&empty_scan(), deadline).await.map(drop)
+    }
+
+    /// Like [`ready`](Self::ready), but one shard is enough.
+    #[doc(hidden)]
+    pub async fn reach_any_shard(&self, within: Duration) -> Result<(), Error> {
+        let deadline = self.0.deadline(Some(within));
+        let scan = empty_scan();
+        loop {
+            let shards = self.0.shards(deadline).await?;
+            let asked =
+                Vec::from_iter(shards.routes().map(|route| Box::pin(self.0.send_to(route, &scan, deadline))));
+            match select_ok(asked).await {
+                Err(_) if self.0.is_outdated(&shards) => {}
+                answer => return answer.map(drop),
+            }
+        }
     }
 
     /// Begins an online backup. Calls continue, and messages between servers pause briefly.
@@ -182,6 +193,10 @@ impl Caller {
     pub async fn backup(&self) -> Result<Backup, Error> {
         Backup::begin(Arc::clone(&self.0)).await
     }
+}
+
+fn empty_scan() -> Operation {
+    Operation::Scan { prefix: NO_KIND.to_owned(), from: bytes::Bytes::new(), limit: 1, with_states: false }
 }
 
 /// The prefix of the scan by which a caller asks whether a shard is ready. No key begins with it.

@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use keyed::Key;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use shards::encode;
 use values::stored;
 
+use crate::client::query::Query;
 use crate::client::{Client, POLL_TIMEOUT};
 use crate::error::Error;
-use crate::format::wire::{Entries, Operation, Position};
+use crate::format::wire::{Entries, Operation, Position, Table};
 use crate::format::{cursor, encoding};
 
 /// The entries of a [`Log`](crate::Log) as they are committed, each once and in order. From [`Durable::follow`](crate::Durable::follow).
@@ -46,6 +47,30 @@ impl<T: DeserializeOwned> Follower<T> {
             Ok(key)
         });
         self
+    }
+
+    /// Skips all entries that the log has now. It is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`], [`Error::Overloaded`] or [`Error::Invalid`], as for [`next`](Self::next). Its place is then unchanged.
+    pub async fn skip_to_end(&mut self) -> Result<(), Error> {
+        let key = self.key.clone()?;
+        let table = Table::Collection { key: key.clone(), field: self.field.clone() };
+        let last =
+            Query::<u64, IgnoredAny>::new(Arc::clone(&self.client), Ok(table)).rev().take(1).await?.pop();
+        // The last entry comes with the log's id. An empty log names its next number in a gap.
+        let from = Position { log: 0, number: last.map_or(u64::MAX, |(number, _)| number) };
+        let follow = Operation::Follow { key: key.clone(), field: self.field.clone(), from };
+        self.position = match self.client.ask_about(&key, &follow).await {
+            Ok(Entries { from, values }) => {
+                Position { number: from.number + u64::from(!values.is_empty()), ..from }
+            }
+            Err(Error::Gap { first }) => Position { log: 0, number: first },
+            Err(error) => return Err(error),
+        };
+        self.values.clear();
+        Ok(())
     }
 
     /// Its place, as an opaque text for [`after`](Self::after) that is safe in a URL. `None` if its key or its cursor was invalid.

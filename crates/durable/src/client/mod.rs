@@ -2,6 +2,7 @@
 //!
 //! Its modules are the handles that programs hold. They know the formats, and nothing of the leader.
 
+mod absence;
 pub(crate) mod address;
 pub(crate) mod backup;
 pub(crate) mod call;

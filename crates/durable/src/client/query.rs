@@ -45,6 +45,11 @@ pub struct Query<K, V> {
     rows: PhantomData<fn() -> (K, V)>,
 }
 
+/// The first elements of the keys of an index.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct ParsedPrefix(pub(crate) Span);
+
 impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     pub(crate) fn new(client: Arc<Client>, table: Result<Table, Error>) -> Self {
         let reader =
@@ -63,6 +68,12 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     /// Leaves the rows whose key is this value, or is a tuple that begins with this value or with the elements of this tuple.
     pub fn prefix<P: Serialize + ?Sized>(self, first: &P) -> Self {
         self.within(ordered::prefix(first), |selection| &mut selection.prefixes)
+    }
+
+    /// Like [`prefix`](Self::prefix), for elements that were given as text.
+    #[doc(hidden)]
+    pub fn parsed_prefix(self, prefix: &ParsedPrefix) -> Self {
+        self.within(Ok(prefix.0.clone()), |selection| &mut selection.prefixes)
     }
 
     /// Reads in descending order.

@@ -68,6 +68,10 @@ pub(crate) enum Operation {
     /// An `Option` of the result of [merging](super::value_type::ValueType::merge) an encoded write with an encoded register.
     /// It is `None` if the leader's node lacks the type `writer`. It needs version 4 of the store.
     MergeRegister { writer: u64, register: Bytes, put: Bytes },
+    /// Whether a message with one of these tags waits there for this key. It needs version 5 of the store.
+    HasMessage { to: Key, tags: Vec<String>, place: MessagePlace },
+    /// Whether this idempotency key has a receipt. It needs version 5 of the store.
+    HasReceipt { key: Key, name: String },
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

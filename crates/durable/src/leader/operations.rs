@@ -15,7 +15,7 @@ use crate::registers::{feed, merging};
 use crate::reminders::failing;
 use crate::streams::leader as streams;
 use crate::transactions::{home, locks};
-use crate::turns::running;
+use crate::turns::{receipts, running};
 
 impl Leader {
     pub(super) fn admit(self: &Arc<Self>, operation: Operation, trailer: &[u8], responder: Responder) {
@@ -108,6 +108,12 @@ impl Leader {
             }
             Operation::HasMessages { prefix, place } => {
                 self.spawn(search::answer(leader(), prefix, place, responder));
+            }
+            Operation::HasMessage { to, tags, place } => {
+                self.spawn(search::answer_for_key(leader(), (to, tags), place, responder));
+            }
+            Operation::HasReceipt { key, name } => {
+                receipts::answer_whether_used(self, &key, &name, responder)
             }
             Operation::MergeRegister { writer, register, put } => {
                 merging::answer(&self.node, writer, &register, &put).send(responder);

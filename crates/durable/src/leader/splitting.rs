@@ -16,7 +16,7 @@ use crate::format::encoding::ordered;
 use crate::format::rows::indexes::{Registered, parse_registration};
 use crate::format::rows::messages::outbox;
 use crate::format::rows::{Row, parse_keyed};
-use crate::format::wire::{BackupStep, Operation, Table};
+use crate::format::wire::{BackupStep, MessagePlace, Operation, Table};
 use crate::transactions::locks;
 
 impl Splitting for Leaders {
@@ -53,6 +53,8 @@ impl Splitting for Leaders {
             | Operation::Retry { key: Some(key), .. }
             | Operation::Page { table: Table::Collection { key, .. }, .. }
             | Operation::Follow { key, .. }
+            | Operation::HasMessage { to: key, place: MessagePlace::Inbox, .. }
+            | Operation::HasReceipt { key, .. }
             | Operation::Settle { key, .. } => of(key),
             // So that an earlier release finds the store ready.
             Operation::Scan { prefix, .. } if prefix == crate::client::caller::NO_KIND => Addressee::Number,

@@ -113,6 +113,13 @@ impl Outbox {
         shards
     }
 
+    /// The queues that may have a message for a key: that of its shard, and those of the shard's ancestors.
+    pub(super) fn queues_for(&self, key: &Key) -> Vec<Span> {
+        let hash = KeyHash::of(key.as_str());
+        let shards = self.queued.keys().filter(|shard| self.targets.store().birth(**shard).owns(hash));
+        shards.map(|shard| Span::new(outbox(*shard, 0), outbox(*shard, u64::MAX))).collect()
+    }
+
     pub(crate) fn full_inboxes(&self) -> impl Iterator<Item = Problem> {
         self.full.keys().take(REPORTED_MAX).map(|key| Problem::FullInbox { key: key.to_string() })
     }

@@ -45,8 +45,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use values::keys::Order;
 
-pub use self::sort_key::SortKey;
+pub use self::sort_key::{ElementText, SortKey};
 use crate::client::Client;
+pub use crate::client::query::ParsedPrefix;
 use crate::collections::StateKeys;
 use crate::effects::emit_checked;
 use crate::format::value_type::ValueType;

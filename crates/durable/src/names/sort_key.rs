@@ -4,7 +4,11 @@ use std::time::{Duration, SystemTime};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::keys::ordered::elements;
 use values::keys::sorting::{ByNumber, ByTime, Descending};
+
+use crate::client::query::ParsedPrefix;
+use crate::format::encoding::ordered;
 
 /// A type whose stored form sorts as its values do, so that a range of an [index](super::Index) has the right rows.
 ///
@@ -17,12 +21,46 @@ use values::keys::sorting::{ByNumber, ByTime, Descending};
     note = "for a date or a float, write a newtype and `impl SortKey` for it",
     note = "integers, `String`, `SystemTime`, `Duration`, `Descending` and tuples of these sort rightly"
 )]
-pub trait SortKey: Serialize + DeserializeOwned + 'static {}
+pub trait SortKey: Serialize + DeserializeOwned + 'static {
+    /// The stored form of one element. `None` if the key has no such position, or another type there.
+    #[doc(hidden)]
+    fn parse_element(position: usize, text: &impl ElementText) -> Option<Vec<u8>> {
+        elements(&text.parse::<Self>().filter(|_| position == 0)?).ok()
+    }
+}
+
+/// An element of a key, before its type is known.
+#[doc(hidden)]
+pub trait ElementText {
+    fn parse<T: DeserializeOwned>(&self) -> Option<T>;
+}
+
+impl ParsedPrefix {
+    /// `None` unless a `K` can begin with these elements.
+    pub fn of<K: SortKey>(texts: &[impl ElementText]) -> Option<Self> {
+        let mut bytes = Vec::new();
+        for (position, text) in texts.iter().enumerate() {
+            bytes.extend(K::parse_element(position, text)?);
+        }
+        Some(Self(ordered::with_elements(&bytes)))
+    }
+
+    /// Whether a key begins with it.
+    pub fn matches(&self, key: &impl SortKey) -> bool {
+        ordered::encode(key).is_ok_and(|key| self.0.from <= key && key < self.0.until)
+    }
+}
 
 macro_rules! sort_keys {
     ($($scalar:ty),*; $(($($element:ident),*))*) => {
         $(impl SortKey for $scalar {})*
-        $(impl<$($element: SortKey),*> SortKey for ($($element,)*) {})*
+        $(impl<$($element: SortKey),*> SortKey for ($($element,)*) {
+            fn parse_element(position: usize, text: &impl ElementText) -> Option<Vec<u8>> {
+                let parsers: &[&dyn Fn() -> Option<Vec<u8>>] =
+                    &[$(&|| elements(&(text.parse::<$element>()?,)).ok()),*];
+                parsers.get(position)?()
+            }
+        })*
     };
 }
 

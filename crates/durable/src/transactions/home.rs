@@ -227,7 +227,8 @@ impl Transaction {
         let keeps_key_unused =
             self.request.is_named && reply.as_ref().is_err_and(|error| error.unmerged_key().is_some());
         if !keeps_key_unused && (has_effect || !writes.is_empty() || self.request.needs_receipt) {
-            let answer = Answer { request: self.request.clone(), responder: None, reply: reply.clone() };
+            let request = self.request.clone().with_ttl_of(leader, self.parts.iter().map(|part| &part.key));
+            let answer = Answer { request, responder: None, reply: reply.clone() };
             write_receipt(state, &answer, last, &mut writes);
         }
         releases.insert(0, Release::Reply(responder, wire::reply(reply)));

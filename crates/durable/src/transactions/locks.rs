@@ -130,6 +130,7 @@ impl Locks {
             Operation::Events { stream, waits: false, .. } => {
                 record.events.iter().any(|event| event.stream == *stream)
             }
+            Operation::HasMessage { to, .. } => record.messages.iter().any(|message| message.to == *to),
             _ if !record.changes_rows() => false,
             Operation::Scan { prefix, .. } => key.as_str().starts_with(prefix),
             Operation::Page { table: Table::Collection { key: read, .. }, .. }

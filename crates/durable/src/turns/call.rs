@@ -52,7 +52,7 @@ impl Active {
             return Box::pin(self.discard(request, responder)).await;
         }
         if call.message.is::<Delete>() {
-            return Box::pin(self.delete(request, responder)).await;
+            return Box::pin(self.delete(self.with_ttl(request), responder)).await;
         }
         if call.message.is::<PutBack>() {
             return Box::pin(self.put_back(&call.message.body, request, responder)).await;
@@ -64,7 +64,7 @@ impl Active {
         let error = match server {
             Err(error) => error,
             Ok(_) if call.is_cast => match self.check_cast(&call.message, &signatures.message).await {
-                Ok(message) => return self.store_cast(request, responder, message).await,
+                Ok(message) => return self.store_cast(self.with_ttl(request), responder, message).await,
                 Err(error) => error,
             },
             Ok(_) if timeout.is_zero() => Error::timed_out_waiting(),
@@ -75,6 +75,7 @@ impl Active {
                 match trace.within(stage) {
                     Ok(reply) => {
                         let refusals = self.refusals(&call, &reply);
+                        let request = self.with_ttl(request);
                         let waiter = Waiter { request, responder, reply, expected: signatures.reply };
                         return self.turn(Cause::Call(waiter, refusals)).await.map(drop);
                     }
@@ -84,6 +85,11 @@ impl Active {
         };
         self.refuse(responder, Err(error));
         Ok(())
+    }
+
+    /// Call it as late as possible, because a node may lead before its program has spawned the kind.
+    fn with_ttl(&self, request: RequestId) -> RequestId {
+        request.with_ttl_of(&self.leader, [&self.key])
     }
 
     /// A write of a register comes with the signature of its value, which is stored if the value has no names.

@@ -3,6 +3,7 @@
 //! A caller has *slots*, and makes one numbered call at a time in each. A shard keeps the last receipt of each slot, so it needs one
 //! row for each concurrent call, however many calls there are. NFSv4.1 sessions work the same way (RFC 8881, section 2.10.6).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,8 +22,10 @@ use crate::format::rows::turns::{
 };
 use crate::format::rows::{self, Expiring, Write};
 use crate::format::signed;
-use crate::format::wire::{Call, Decided, Identity, Part};
-use crate::leader::{Cached, State};
+use crate::format::wire::{Call, Decided, Identity, Part, Reply};
+use crate::kind::IDEMPOTENCY_TTL;
+use crate::leader::reads::{self, Found};
+use crate::leader::{Cached, Leader, State};
 use crate::schedule;
 
 /// Where the receipt of a call is kept.
@@ -41,6 +44,8 @@ pub(crate) struct RequestId {
     pub(super) is_transaction: bool,
     /// Of a signed call with an idempotency key.
     pub(super) arguments: Option<Arguments>,
+    /// Of its idempotency key.
+    pub(super) ttl: Duration,
 }
 
 /// Recognises a JSON message however it is written. Two messages are the same if either hash is.
@@ -145,6 +150,7 @@ impl RequestId {
             is_signed: false,
             is_transaction: false,
             arguments: None,
+            ttl: IDEMPOTENCY_TTL,
         })
     }
 
@@ -161,7 +167,23 @@ impl RequestId {
             is_signed: false,
             is_transaction: false,
             arguments: None,
+            ttl: IDEMPOTENCY_TTL,
         }
+    }
+
+    /// Gives its idempotency key the longest TTL among the kinds of these keys.
+    pub(crate) fn with_ttl_of<'a>(
+        mut self,
+        leader: &Leader,
+        keys: impl IntoIterator<Item = &'a Key>,
+    ) -> Self {
+        if self.is_named {
+            let ttl = |key: &Key| {
+                leader.node.kind(key.kind()).map_or(IDEMPOTENCY_TTL, |kind| kind.options().idempotency_ttl)
+            };
+            self.ttl = keys.into_iter().map(ttl).max().unwrap_or(IDEMPOTENCY_TTL);
+        }
+        self
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
@@ -252,7 +274,7 @@ pub(crate) fn write_receipt(
         return 0;
     }
     // Twice as long as a caller may retry.
-    let life = if request.is_named { IDEMPOTENCY_KEY_LIFE } else { 2 * RETRY_TIME_MAX.millis() };
+    let life = if request.is_named { request.ttl } else { 2 * RETRY_TIME_MAX.millis() };
     let expires_ms = state.gate.time_ms() + schedule::milliseconds(life);
     let mut write = |row: Bytes, is_new: bool, reply, trailer: &[u8]| {
         writes.extend(is_new.then(|| (rows::expiry(expires_ms, &row), Some(Bytes::new()))));
@@ -278,7 +300,14 @@ pub(crate) fn write_receipt(
     in_reply + trailer.len()
 }
 
-const IDEMPOTENCY_KEY_LIFE: Duration = Duration::from_secs(24 * 3_600);
+pub(crate) fn answer_whether_used(leader: &Arc<Leader>, key: &Key, name: &str, responder: Responder) {
+    let row = named_receipt(key, name);
+    reads::answer(
+        leader,
+        move |_, cached| Ok(Found::Now(Reply::done(&cached.bytes(&row)?.is_some()))),
+        responder,
+    );
+}
 
 #[cfg(test)]
 mod stored;

@@ -36,7 +36,7 @@ pub(crate) fn prefix<P: Serialize + ?Sized>(prefix: &P) -> Result<Span, String> 
 }
 
 /// Like [`prefix`], for elements that are encoded.
-pub(super) fn with_elements(bytes: &[u8]) -> Span {
+pub(crate) fn with_elements(bytes: &[u8]) -> Span {
     Span::new(joined(bytes, &[]), joined(bytes, &[ABOVE]))
 }
 

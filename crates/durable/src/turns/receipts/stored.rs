@@ -3,7 +3,6 @@
 use keyed::Key;
 
 use super::*;
-use crate::leader::Leader;
 use crate::leader::testing::with_leader;
 
 fn call(identity: Identity, body: Bytes) -> Call {
