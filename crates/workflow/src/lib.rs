@@ -82,7 +82,7 @@ pub use format::journal::{Entry, Progress, Sort};
 pub use format::payload::Payload;
 pub use format::pending::Pending;
 pub use format::rewind::{Resume, ResumeDetails, Resumed};
-pub use format::summary::{RunInfo, Status, Summary, Warning};
+pub use format::summary::{RunInfo, Stage, Status, Summary, Warning};
 pub use format::task::TASK_PREFIX;
 pub use format::timetable::{Overlap, PastRun, Timetable};
 pub use format::wire::KIND_PREFIX;

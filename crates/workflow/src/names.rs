@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use crate::client::Workflows;
 use crate::client::kind::Kind;
 use crate::client::queue::QueueHandle;
-use crate::client::views::{Listing, Views};
+use crate::client::views::{Listing, Viewed, Views};
 use crate::execution::definition::{IndexFunction, Indexes};
 use crate::format::journal::NAME_BYTES_MAX;
 use crate::format::payload::Payload;
@@ -96,7 +96,8 @@ impl<V> View<V> {
 
     /// An index with a name of at most 54 bytes. `values` returns the values under which a run is found: none, one, or up to 64.
     ///
-    /// It must be a pure function. The index changes in the same write as the view or the status. A run without a view is not in it.
+    /// It must be a pure function. The index changes in the same write as the view or the status. A run without a view is not in it,
+    /// so give the kind an [initial one](Kind::initial_view).
     #[must_use]
     pub const fn index<K: SortKey>(
         self,
@@ -127,6 +128,13 @@ impl<V, K> ViewIndex<V, K> {
     #[must_use]
     pub const fn view(self) -> View<V> {
         self.view
+    }
+
+    /// The values under which it has this run.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn values_of(self, run: &Viewed<V>) -> Vec<K> {
+        (self.values)(&run.view, &RunInfo::new(run.status, run.started_ms))
     }
 
     /// On the command line it is `view:<name>`.

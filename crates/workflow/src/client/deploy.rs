@@ -163,7 +163,7 @@ impl Workflows<Value, Value> {
 
     async fn read_unfinished(&self, key: String) -> Result<Option<(String, Summary, Vec<Entry>)>, Error> {
         let run = self.key(&key);
-        let describe = async || match run.describe().await {
+        let describe = async || match run.describe_listed().await {
             Err(Error::NotFound) => Ok(None),
             summary => {
                 summary.map(|summary| Some(summary).filter(|summary| UNFINISHED.contains(&summary.status)))

@@ -93,6 +93,29 @@ where
         self
     }
 
+    /// Gives each run a view from its key and its input, in the write that starts it. So it is listed while it waits for its
+    /// [queue](Self::queue), and also if it ends before its function has run.
+    ///
+    /// If `initial` panics, or its value cannot be stored or indexed, the run starts without a view, and with a [warning](crate::Warning).
+    pub fn initial_view<V: Serialize + DeserializeOwned>(
+        mut self,
+        view: names::View<V>,
+        initial: impl Fn(&str, &I) -> V + Send + Sync + 'static,
+    ) -> Self {
+        let flow = view.flow();
+        self.settings.initial_view = Some(Box::new(move |definition, key, input, started_ms| {
+            let input = input.decode_in(definition.store.system()).map_err(|error| error.to_string())?;
+            definition.encode_view(flow, &initial(key, &input), started_ms)
+        }));
+        self
+    }
+
+    /// As [`durable::Kind::idempotency_ttl`], for signals and commands. A run that is deleted or expires frees its keys earlier.
+    pub fn idempotency_ttl(mut self, time: Duration) -> Self {
+        self.settings.idempotency_ttl = Some(time);
+        self
+    }
+
     /// Reads each result, signal or progress of this type back, and rejects one that would arrive as another variant of an untagged enum.
     ///
     /// The types of the input and of [accepted](Self::accepting) signals are read back anyway. Of the others, only `Serialize` is known.

@@ -37,7 +37,7 @@ use crate::format::features::Features;
 use crate::format::journal::{Entry, Progress, check_name};
 use crate::format::payload::{Payload, Recorded};
 use crate::format::summary::{Status, Summary};
-use crate::format::wire::{Await, CheckFields, Control, Describe, KIND_PREFIX, Signal, Start};
+use crate::format::wire::{Await, CheckFields, Control, Describe, KIND_PREFIX, Launch, Signal, Start};
 use crate::names;
 use crate::server::{self, Server};
 
@@ -124,6 +124,8 @@ impl<I: Serialize, O> Run<I, O> {
 
     /// Starts the run exactly once, if the turn of this durable server commits. If its key has another input, that is reported.
     ///
+    /// From that commit on, every request for the run's key finds it. Lists have it once the start has reached its shard.
+    ///
     /// # Errors
     ///
     /// [`Error::TooLarge`] or [`Error::Invalid`]. Nothing is sent.
@@ -189,7 +191,7 @@ impl<I, O> Run<I, O> {
                 Some(input) => input.call(&self.address(), |input| Await(Some(Start::new(input, None)))),
                 None => self.address().call(Await(None)),
             };
-            match call.timeout(3 * server::AWAIT_MAX).await {
+            match after_start(call.timeout(3 * server::AWAIT_MAX)).await {
                 Ok(Ok(Some(outcome))) => return Ok(outcome),
                 Ok(Err(error)) => return Err(error),
                 Ok(Ok(None)) | Err(durable::Error::NoReply) => input = None,
@@ -260,6 +262,11 @@ impl<I, O> Run<I, O> {
     ///
     /// [`Error::NotFound`] or [`Error::Store`].
     pub async fn describe(&self) -> Result<Summary, Error> {
+        after_start(self.address().call(Describe)).await??.decode()
+    }
+
+    /// Like [`describe`](Self::describe), for a key from a list. If that run is gone, no other shard is asked for its start.
+    pub(crate) async fn describe_listed(&self) -> Result<Summary, Error> {
         self.address().call(Describe).await??.decode()
     }
 
@@ -361,6 +368,13 @@ impl<I, O> Run<I, O> {
     }
 }
 
+/// Sends a call that fails as [`Error::NotFound`] only if no committed turn has sent the run's start.
+fn after_start<T: 'static>(
+    call: DurableCall<Result<T, Error>>,
+) -> BoxFuture<'static, Result<Result<T, Error>, durable::Error>> {
+    call.confirming_absence(&[Start::TAG, Launch::TAG], |reply| matches!(reply, Err(Error::NotFound)))
+}
+
 /// A caller's value, for a store whose version is not known yet.
 pub(crate) struct Forms {
     newest: Payload,
@@ -403,6 +417,8 @@ pub struct Command<T> {
     newer: Option<Newer<T>>,
     /// As release 0.1.4 would have sent `call`. Its receipt may be under the same idempotency key.
     unmarked: Option<DurableCall<Result<T, Error>>>,
+    /// It waits for the run's start first, if `call` would succeed without a run.
+    lookup: Option<Box<DurableCall<Result<Payload, Error>>>>,
 }
 
 /// A call, and how its reply is read.
@@ -414,7 +430,7 @@ impl<T> Command<T> {
     }
 
     fn checked(call: Result<DurableCall<Result<T, Error>>, Error>) -> Self {
-        Self { call, newer: None, unmarked: None }
+        Self { call, newer: None, unmarked: None, lookup: None }
     }
 
     fn failed(error: Error) -> Self {
@@ -425,7 +441,8 @@ impl<T> Command<T> {
     pub fn timeout(self, timeout: Duration) -> Self {
         let newer = self.newer.map(|(call, read)| (call.timeout(timeout), read));
         let unmarked = self.unmarked.map(|call| call.timeout(timeout));
-        Self { call: self.call.map(|call| call.timeout(timeout)), newer, unmarked }
+        let lookup = self.lookup.map(|call| Box::new(call.timeout(timeout)));
+        Self { call: self.call.map(|call| call.timeout(timeout)), newer, unmarked, lookup }
     }
 
     /// As [`DurableCall::idempotency_key`], for a signal that its sender may repeat.
@@ -436,7 +453,7 @@ impl<T> Command<T> {
         let key = key.into();
         let newer = self.newer.map(|(call, read)| (call.idempotency_key(&key), read));
         let unmarked = self.unmarked.map(|call| call.idempotency_key(&key));
-        Self { call: self.call.map(|call| call.idempotency_key(key)), newer, unmarked }
+        Self { call: self.call.map(|call| call.idempotency_key(key)), newer, unmarked, lookup: self.lookup }
     }
 }
 
@@ -445,10 +462,18 @@ impl<T: 'static> IntoFuture for Command<T> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let call = self.call.map(IntoFuture::into_future);
-        let newer = self.newer.map(|(call, read)| (call.into_future(), read));
+        let call = self.call.map(after_start);
+        let newer = self.newer.map(|(call, read)| (after_start(call), read));
         let unmarked = self.unmarked.map(IntoFuture::into_future);
+        let lookup = self.lookup.map(|call| after_start(*call));
         Box::pin(async move {
+            if let Some(lookup) = lookup {
+                let _present_or_not = lookup.await.map_err(|error| match error {
+                    // The command itself was not sent.
+                    durable::Error::Unknown { reason } => durable::Error::Unavailable { reason },
+                    error => error,
+                })?;
+            }
             if let Some((newer, read)) = newer {
                 match newer.await {
                     // The leader runs an earlier release, or the older message has used the idempotency key.

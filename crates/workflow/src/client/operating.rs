@@ -3,7 +3,7 @@
 use crate::client::{Command, Run};
 use crate::format::rewind::{Resume, Resumed};
 use crate::format::timetable::Overlap;
-use crate::format::wire::{Control, ResumeInDetail};
+use crate::format::wire::{Control, Describe, ResumeInDetail};
 
 impl<I, O> Run<I, O> {
     /// Has the run's operations fail as [cancelled](crate::Failure::is_cancelled) from now on, except undo actions and those that are
@@ -68,7 +68,7 @@ impl<I, O> Run<I, O> {
     /// Deletes the run with its input, journal and progress, and moments later its children. One that has not ended is
     /// [terminated](Self::terminate) first. The result is whether there was one. A new run can then use its key.
     pub fn delete(&self) -> Command<bool> {
-        self.control(Control::Delete)
+        Command { lookup: Some(Box::new(self.address().call(Describe))), ..self.control(Control::Delete) }
     }
 
     /// Has a schedule start no runs until it is [resumed](Self::resume). The result is `false` if it was paused already.

@@ -311,7 +311,7 @@ impl Selection {
 
     /// Those that match in all respects.
     async fn described(&self, keys: Vec<String>) -> Result<Vec<String>, Error> {
-        let describe = |key: String| async move { (self.kind.key(&key).describe().await, key) };
+        let describe = |key: String| async move { (self.kind.key(&key).describe_listed().await, key) };
         let (mut runs, mut matching) = (stream::iter(keys).map(describe).buffered(RUNS_AT_ONCE), Vec::new());
         while let Some((summary, key)) = runs.next().await {
             match summary {

@@ -9,7 +9,7 @@ use genserver::Resources;
 use netkernel::host::{self, Tasks};
 
 use crate::execution::busy_keys::BusyKeys;
-use crate::execution::definition::{Admission, Check, Definition, Function, Indexes, InputType};
+use crate::execution::definition::{Admission, Check, Definition, Function, Indexes, InitialView, InputType};
 use crate::execution::handover::Records;
 use crate::execution::retry::Retry;
 use crate::execution::runtime::{can_isolate, isolated};
@@ -31,6 +31,8 @@ pub(crate) struct Settings {
     pub(super) signals: BTreeMap<String, Check>,
     pub(super) readers: Readers,
     pub(crate) indexes: Indexes,
+    pub(super) initial_view: Option<InitialView>,
+    pub(super) idempotency_ttl: Option<Duration>,
     pub(super) retry: Retry,
     pub(super) step_timeout: Duration,
     pub(super) concurrent_steps: usize,
@@ -56,6 +58,8 @@ impl Settings {
             signals: BTreeMap::new(),
             readers,
             indexes: Vec::new(),
+            initial_view: None,
+            idempotency_ttl: None,
             retry: Retry::default(),
             step_timeout: Duration::from_secs(60),
             concurrent_steps: 10_000,
@@ -117,6 +121,8 @@ impl Settings {
             signals: self.signals,
             readers: self.readers,
             indexes: self.indexes,
+            initial_view: self.initial_view,
+            idempotency_ttl: self.idempotency_ttl,
             retry: self.retry,
             step_timeout: self.step_timeout,
             steps: Slots::new(self.concurrent_steps),

@@ -53,6 +53,21 @@ impl<T: DeserializeOwned> Updates<T> {
         Self { follower: self.follower.after(cursor), ..self }
     }
 
+    /// As [`Follower::skip_to_end`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Store`]
+    pub async fn skip_to_end(&mut self) -> Result<(), Error> {
+        Ok(self.follower.skip_to_end().await?)
+    }
+
+    /// As [`Follower::position`].
+    #[must_use]
+    pub fn position(&self) -> u64 {
+        self.follower.position()
+    }
+
     /// As [`Follower::cursor`].
     #[must_use]
     pub fn cursor(&self) -> Option<String> {

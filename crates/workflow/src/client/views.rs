@@ -4,7 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
-use durable::names::{SortKey, declared_index};
+use durable::names::{ParsedPrefix, SortKey, declared_index};
 use durable::{Caller, Query};
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 
 use crate::client::Workflows;
 use crate::format::error::Error;
-use crate::format::summary::Status;
+use crate::format::summary::{Status, Summary};
 use crate::server::views::{INDEX_PREFIX, UNINDEXED_PREFIX};
 
 /// Reads the [views](crate::Workflow::set_view) of one kind. No function runs for that.
@@ -63,7 +63,17 @@ impl<V: DeserializeOwned> Views<V> {
     /// [`Error::Store`], or [`Error::Unreadable`] if the view is no `V`.
     pub async fn get(&self, key: impl Into<String>) -> Result<Option<Viewed<V>>, Error> {
         let key = key.into();
-        let summary = match self.runs.key(&key).describe().await {
+        let summary = self.runs.key(&key).describe().await;
+        self.viewed(key, summary)
+    }
+
+    async fn get_listed(&self, key: String) -> Result<Option<Viewed<V>>, Error> {
+        let summary = self.runs.key(&key).describe_listed().await;
+        self.viewed(key, summary)
+    }
+
+    fn viewed(&self, key: String, summary: Result<Summary, Error>) -> Result<Option<Viewed<V>>, Error> {
+        let summary = match summary {
             Err(Error::NotFound) => return Ok(None),
             summary => summary?,
         };
@@ -87,6 +97,12 @@ impl<V: DeserializeOwned, K: SortKey> Listing<V, K> {
     /// As [`Query::prefix`].
     pub fn prefix<P: Serialize + ?Sized>(self, first: &P) -> Self {
         Self { query: self.query.prefix(first), ..self }
+    }
+
+    /// As [`Query::parsed_prefix`].
+    #[doc(hidden)]
+    pub fn parsed_prefix(self, prefix: &ParsedPrefix) -> Self {
+        Self { query: self.query.parsed_prefix(prefix), ..self }
     }
 
     /// Reads in descending order.
@@ -131,7 +147,7 @@ impl<V: DeserializeOwned, K: SortKey> Listing<V, K> {
 impl<V: DeserializeOwned> Views<V> {
     /// Without the runs that were deleted meanwhile.
     async fn get_all(&self, keys: Vec<String>) -> Result<Vec<Viewed<V>>, Error> {
-        let mut reads = stream::iter(keys).map(|key| self.get(key)).buffered(RUNS_AT_ONCE);
+        let mut reads = stream::iter(keys).map(|key| self.get_listed(key)).buffered(RUNS_AT_ONCE);
         let mut runs = Vec::new();
         while let Some(run) = reads.next().await {
             runs.extend(run?);

@@ -26,7 +26,7 @@ use crate::format::error::Error;
 use crate::format::journal::check_name;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::readers::Readers;
-use crate::format::summary::RunInfo;
+use crate::format::summary::{RunInfo, Status};
 use crate::format::ticket::Place;
 use crate::format::timetable::Overlap;
 use crate::format::wire::{CheckFields, KIND_PREFIX, Signal};
@@ -39,6 +39,10 @@ pub(crate) type Indexes = Vec<(&'static str, IndexFunction)>;
 
 /// The values of a view in an index. `None` if it has another type, or a value cannot be stored.
 pub(crate) type IndexFunction = Arc<dyn Fn(&Payload, &RunInfo, &System) -> Option<IndexValues> + Send + Sync>;
+
+/// Makes the view of a run from its key, its input and its start in milliseconds.
+pub(crate) type InitialView =
+    Box<dyn Fn(&Definition, &str, &Payload, u64) -> Result<Payload, String> + Send + Sync>;
 
 /// The queue that admits whole runs, and how an input gives a run its place there.
 #[derive(Default)]
@@ -82,6 +86,8 @@ pub(crate) struct Definition {
     pub(crate) signals: BTreeMap<String, Check>,
     pub(crate) readers: Readers,
     pub(crate) indexes: Indexes,
+    pub(crate) initial_view: Option<InitialView>,
+    pub(crate) idempotency_ttl: Option<Duration>,
     pub(crate) retry: Retry,
     pub(crate) step_timeout: Duration,
     pub(crate) steps: Slots,
@@ -118,6 +124,42 @@ impl Definition {
     /// Encodes a value, and reads it back if the kind knows its type.
     pub(crate) fn encode<T: Serialize + ?Sized>(&self, value: &T, form: Form) -> Result<Payload, Error> {
         self.store.system().scope(|| self.readers.encode(value, form))
+    }
+
+    /// Encodes a view that is declared for `flow`, or says why it cannot be stored.
+    pub(crate) fn encode_view<V: Serialize + DeserializeOwned>(
+        &self,
+        flow: &str,
+        view: &V,
+        started_ms: u64,
+    ) -> Result<Payload, String> {
+        let encoded = Payload::read_back_within(view, (Form::Readable, VIEW_BYTES_MAX), self.store.system());
+        self.check_view(flow, encoded, started_ms)
+    }
+
+    /// One run's view must not fail the queries for all others.
+    fn check_view(
+        &self,
+        flow: &str,
+        view: Result<Payload, Error>,
+        started_ms: u64,
+    ) -> Result<Payload, String> {
+        let view = view.map_err(|error| error.to_string())?;
+        if flow != self.name {
+            return Err(format!("it belongs to `{flow}`"));
+        }
+        let takes_it = |values: &IndexFunction| {
+            let mut statuses = Status::ALL.iter().filter(|status| **status != Status::Scheduled);
+            statuses.all(|&status| {
+                values(&view, &RunInfo::new(status, started_ms), self.store.system()).is_some()
+            })
+        };
+        match self.indexes.iter().find(|(_, values)| !takes_it(values)) {
+            Some((index, _)) => {
+                Err(format!("the index `{index}` has another type, panics, or has a value over its limit"))
+            }
+            None => Ok(view),
+        }
     }
 
     /// Where a run with this input waits, if the kind has a queue.
@@ -225,3 +267,5 @@ impl Definition {
 
 /// Further warnings are still counted, and stored with their runs.
 const LOGGED_MAX: usize = 1_000;
+/// Each turn of the run writes it again.
+const VIEW_BYTES_MAX: usize = 16 << 10;

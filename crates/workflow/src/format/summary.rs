@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use crate::format::failure::Failure;
+use crate::format::journal::time;
 use crate::format::payload::Payload;
 use crate::format::pending::Pending;
 use crate::format::policy::{Edition, Mode, Policy};
@@ -104,10 +105,29 @@ pub struct Summary {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RunInfo {
-    /// Its status.
+    /// Its status. It changes at each wait, which moves the run within the index. For a list with pages, index its `stage`.
     pub status: Status,
+    /// Whether it is open, or how it has ended.
+    pub stage: Stage,
     /// When it was started.
     pub started: SystemTime,
+}
+
+/// A [`Status`] in which all runs that have not ended are equal. So a run keeps its place in an index while it works.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Stage {
+    /// It has not ended. It may be queued or paused.
+    Open,
+    /// As [`Status::Failed`].
+    Failed,
+    /// As [`Status::Cancelled`].
+    Cancelled,
+    /// As [`Status::Terminated`].
+    Terminated,
+    /// As [`Status::Completed`].
+    Completed,
 }
 
 /// A problem that has not stopped its run, such as a signal that was set aside. `doctor` reports it for a day.
@@ -129,6 +149,21 @@ impl Summary {
 
     pub(crate) fn policy(&self) -> Policy {
         Policy::of(self.mode, self.edition)
+    }
+}
+
+impl RunInfo {
+    pub(crate) fn new(status: Status, started_ms: u64) -> Self {
+        let stage = match status {
+            Status::Paused | Status::Retrying | Status::Running | Status::Waiting | Status::Scheduled => {
+                Stage::Open
+            }
+            Status::Failed => Stage::Failed,
+            Status::Cancelled => Stage::Cancelled,
+            Status::Terminated => Stage::Terminated,
+            Status::Completed => Stage::Completed,
+        };
+        Self { status, stage, started: time(started_ms) }
     }
 }
 
@@ -181,6 +216,7 @@ impl Status {
 }
 
 impl durable::names::SortKey for Status {}
+impl durable::names::SortKey for Stage {}
 
 impl fmt::Display for Status {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -220,7 +220,11 @@ struct Dismiss;
 pub(crate) fn kind(definition: Arc<Definition>) -> durable::Kind<Server> {
     // No code of the user's computes these indexes, so a deploy of the same release leaves them as they are.
     let release = env!("CARGO_PKG_VERSION");
-    views::with_indexes(durable::Kind::new(|_| Server::default()), &definition)
+    let mut kind = durable::Kind::new(|_| Server::default());
+    if let Some(time) = definition.idempotency_ttl {
+        kind = kind.idempotency_ttl(time);
+    }
+    views::with_indexes(kind, &definition)
         .index_with_revision(BY_STATUS, release, |run: &Server| Some((run.status()?, time(run.started_ms))))
         .index_with_revision(BY_LABEL, release, |run: &Server| {
             run.label.clone().map(|(label, since_ms)| (label, time(since_ms)))

@@ -36,6 +36,7 @@ impl Server {
             let input = definition(cx).settled(input, Features::of(cx).form());
             let mut entries = vec![Entry::input(input.clone(), &definition(cx).build, self.started_ms)];
             entries.extend(self.take_early_signals(cx).await);
+            self.store_initial_view(&input, cx);
             self.ask_for_admission(&input, cx);
             self.begin((entries, 0), nonce.unwrap_or_else(|| [host::random(), host::random()]), cx);
             return Ok(true);

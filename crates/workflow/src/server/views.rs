@@ -3,16 +3,18 @@
 //! A function of an index that fails would roll back each turn, even the one that stores a better view. So such a run goes on, and is
 //! listed in a second index, which fails the queries of the first.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use durable::{IndexValues, Kind};
+use durable::{DurableCx, IndexValues, Kind};
+use genserver::Cx;
 
-use super::Server;
 use super::turn::Turn;
+use super::{Server, definition};
 use crate::execution::definition::Definition;
 use crate::format::error::Error;
 use crate::format::features::Features;
-use crate::format::journal::time;
+use crate::format::payload::Payload;
 use crate::format::summary::RunInfo;
 use crate::replay::End;
 
@@ -29,10 +31,30 @@ impl Turn<'_> {
             return;
         }
         let view = shared.view.take();
-        if Features::of(self.cx).views {
-            self.run.extras.view = view;
+        self.run.set_view(view, self.cx);
+    }
+}
+
+impl Server {
+    pub(super) fn store_initial_view(&mut self, input: &Payload, cx: &mut Cx<Self>) {
+        let definition = definition(cx);
+        let Some(initial) = &definition.initial_view else { return };
+        let view = catch_unwind(AssertUnwindSafe(|| initial(&definition, cx.key(), input, self.started_ms)));
+        match view.unwrap_or_else(|_| Err("its function panics".to_owned())) {
+            Ok(view) => self.set_view(Some(view), cx),
+            Err(reason) => {
+                let warning = format!("its initial view cannot be stored: {reason}");
+                definition.report(cx.key(), &warning);
+                self.warn(&warning, cx);
+            }
+        }
+    }
+
+    fn set_view(&mut self, view: Option<Payload>, cx: &mut Cx<Self>) {
+        if Features::of(cx).views {
+            self.extras.view = view;
         } else {
-            self.run.warn(&Error::needs_version(4, "views").to_string(), self.cx);
+            self.warn(&Error::needs_version(4, "views").to_string(), cx);
         }
     }
 }
@@ -42,9 +64,7 @@ pub(super) fn with_indexes(mut kind: Kind<Server>, definition: &Definition) -> K
         let function = Arc::clone(function);
         let system = definition.store.system().clone();
         let values = move |run: &Server| match (&run.extras.view, run.status()) {
-            (Some(view), Some(status)) => {
-                function(view, &RunInfo { status, started: time(run.started_ms) }, &system)
-            }
+            (Some(view), Some(status)) => function(view, &RunInfo::new(status, run.started_ms), &system),
             _ => Some(IndexValues::default()),
         };
         let checked = values.clone();
