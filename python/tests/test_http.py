@@ -41,7 +41,9 @@ def test_a_tenant_reaches_and_lists_only_its_own_keys(site: Site) -> None:
     for key in ["acme/1", "acme2/1", "acme/2"]:
         assert site.request("PUT", upload_path(key), {"minutes": 1}, token=key[:-2]) == (201, "")
         assert site.get(f"{upload_path(key)}/result?wait=60") == "OverQuota"
-    uploads = json.loads(site.request("GET", "/uploads", token="acme")[1])["uploads"]
+    listing = "/api/views/uploads/by_start?reverse=true&prefix=acme"
+    assert [site.request("GET", listing, token=token)[0] for token in ["acme2", "expired"]] == [403, 401]
+    uploads = json.loads(site.request("GET", listing, token="acme")[1])["items"]
     assert [(upload["key"], upload["status"]) for upload in uploads] == [
         ("acme/2", "completed"),
         ("acme/1", "completed"),

@@ -23,7 +23,8 @@ use std::time::Duration;
 use axum::Router;
 use control::process::Signals;
 pub use http_api::{
-    Action, AnyJson, Api, Authorized, Described, ListError, Serving, Target, Unfinished, axum, schemars,
+    Access, Action, AnyJson, Api, Authorized, Described, ListError, Scheme, Serving, Target, Unfinished,
+    axum, schemars,
 };
 use netkernel::host;
 use tokio::net::TcpListener;
@@ -56,7 +57,8 @@ impl Client {
         Api::new(self.durable_store())
     }
 
-    /// Serves a router until SIGTERM, SIGINT or SIGHUP, and then [drains](Serving::drain) it within 10 s.
+    /// Serves a router until SIGTERM, SIGINT or SIGHUP, and then [drains](Serving::drain) it within 10 s. List [`Api::ready`] for its
+    /// load balancer.
     ///
     /// # Errors
     ///

@@ -8,8 +8,10 @@ use axum::http::request::Parts;
 use durable::Caller;
 use thiserror::Error;
 
+use crate::access::{Access, Scheme};
 use crate::dispatch::Dispatcher;
 use crate::endpoint::{Endpoint, Endpoints};
+use crate::int64::Int64;
 
 /// Lists the servers, logs, workflows and tasks of an HTTP API, in any order.
 #[must_use = "nothing is served without its router"]
@@ -19,6 +21,10 @@ pub struct Api {
     pub(crate) title: (String, String),
     pub(crate) timeout: Duration,
     pub(crate) streams_max: usize,
+    pub(crate) wait_max: Duration,
+    pub(crate) int64: Int64,
+    pub(crate) schemes: Vec<Scheme>,
+    pub(crate) has_ready: bool,
     mistake: Option<ListError>,
 }
 
@@ -29,7 +35,7 @@ pub struct Authorized {
     authorize: Box<Authorize>,
 }
 
-pub(crate) type Authorize = dyn Fn(&Parts, &Target<'_>) -> bool + Send + Sync;
+pub(crate) type Authorize = dyn Fn(&Parts, &Target<'_>) -> Access + Send + Sync;
 
 /// What a request wants, for [`Api::authorize`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,8 +46,10 @@ pub struct Target<'a> {
     /// The name of the server, workflow or task. It is empty for [`Action::Describe`].
     pub kind: &'a str,
     /// Decoded, exactly as the store gets it. It is empty for [`Action::Work`] and [`Action::Describe`].
+    ///
+    /// For [`Action::List`] it is the first `prefix`, such as a tenant. **It is empty if the request lists the whole index.**
     pub key: &'a str,
-    /// The method, log or signal. It is empty for the other actions.
+    /// The method, log, signal or index. It is empty for the other actions.
     pub name: &'a str,
 }
 
@@ -65,6 +73,8 @@ pub enum Action {
     Work,
     /// Read `openapi.json`.
     Describe,
+    /// Read a page of an index. The first element of each listed value equals [`Target::key`], unless that is empty.
+    List,
 }
 
 /// An [`Api`] lists something that cannot be served.
@@ -85,6 +95,10 @@ impl Api {
             title: ("API".to_owned(), "1".to_owned()),
             timeout: TIMEOUT,
             streams_max: STREAMS_MAX,
+            wait_max: WAIT_MAX,
+            int64: Int64::Number,
+            schemes: Vec::new(),
+            has_ready: false,
             mistake: None,
         }
     }
@@ -107,6 +121,36 @@ impl Api {
         self
     }
 
+    /// How long a request may wait for the result of a run, or for a page of an index. Default 45 s.
+    ///
+    /// A longer `wait` ends with 202 after this time. Keep it 10 s below the read timeout of your proxy.
+    pub fn longest_wait(mut self, limit: Duration) -> Self {
+        self.wait_max = limit;
+        self
+    }
+
+    /// Writes integers of 64 bits or more as strings, because JavaScript rounds numbers above 2^53. `openapi.json` describes them so.
+    ///
+    /// A request overrides this with `?int64=string` or `?int64=number`. Both forms are always accepted.
+    pub fn int64_as_strings(mut self) -> Self {
+        self.int64 = Int64::String;
+        self
+    }
+
+    /// Adds a security scheme to `openapi.json`, so that generated clients send credentials. Your middleware verifies them.
+    pub fn security(mut self, scheme: Scheme) -> Self {
+        self.schemes.push(scheme);
+        self
+    }
+
+    /// Lists `GET /ready`, which a load balancer may call without authorization.
+    ///
+    /// It answers 200, or 503 while the server [drains](crate::Serving::drain) or reaches no shard within 2 s.
+    pub fn ready(mut self) -> Self {
+        self.has_ready = true;
+        self
+    }
+
     /// Serves only the requests for which `allows` is true, and answers others with 403. It runs before the body is read, and must not block.
     ///
     /// Verify a token in middleware, and pass its user on as an extension of the request. Compare a prefix of the key together with its
@@ -115,7 +159,15 @@ impl Api {
         self,
         allows: impl Fn(&Parts, &Target<'_>) -> bool + Send + Sync + 'static,
     ) -> Authorized {
-        Authorized { api: self, authorize: Box::new(allows) }
+        self.access(move |request, target| allows(request, target).into())
+    }
+
+    /// Like [`authorize`](Self::authorize), and it can also answer 401 to a caller without valid credentials.
+    pub fn access(
+        self,
+        decide: impl Fn(&Parts, &Target<'_>) -> Access + Send + Sync + 'static,
+    ) -> Authorized {
+        Authorized { api: self, authorize: Box::new(decide) }
     }
 
     /// Lets anyone who reaches the router use all that is listed, with any key.
@@ -136,6 +188,8 @@ impl Api {
 
 impl Authorized {
     /// The routes below `/servers`, `/workflows` and `/tasks`, and `/openapi.json`. Nest or merge them into your own.
+    ///
+    /// It has `/indexes`, `/views` and `/ready` only if they are listed.
     ///
     /// # Errors
     ///
@@ -164,3 +218,5 @@ impl fmt::Debug for Authorized {
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// It leaves connections for calls.
 const STREAMS_MAX: usize = 10_000;
+/// nginx and most load balancers count a server as failed after a silent minute.
+const WAIT_MAX: Duration = Duration::from_secs(45);

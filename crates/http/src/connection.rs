@@ -5,8 +5,9 @@
 use std::convert::Infallible;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::Router;
@@ -14,7 +15,7 @@ use axum::extract::ConnectInfo;
 use axum::http::header::CONNECTION;
 use axum::http::{HeaderValue, Request};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
@@ -53,6 +54,12 @@ struct State {
 /// The connection is idle when it is dropped.
 struct Responding(Watched);
 
+/// The body of a request. Unless it is read to its end, hyper may close the connection after the answer, and does not announce that.
+struct RequestBody {
+    body: Incoming,
+    is_read: Arc<AtomicBool>,
+}
+
 pub(crate) async fn serve(
     socket: Box<dyn Socket>,
     peer: impl Clone + Send + Sync + 'static,
@@ -72,7 +79,12 @@ pub(crate) async fn serve(
 }
 
 async fn respond(socket: &Watched, peer: impl Clone + Send + Sync + 'static, shared: &Shared) {
-    let service = service_fn(|mut request: Request<Incoming>| {
+    let is_used = AtomicBool::new(false);
+    let is_read = &Arc::new(AtomicBool::new(false));
+    let service = service_fn(|request: Request<Incoming>| {
+        is_used.store(true, Ordering::Relaxed);
+        is_read.store(request.body().is_end_stream(), Ordering::Relaxed);
+        let mut request = request.map(|body| RequestBody { body, is_read: Arc::clone(is_read) });
         *socket.activity.stage() = Stage::Responding;
         let responding = Responding(socket.clone());
         request.extensions_mut().insert(shared.draining.clone());
@@ -85,7 +97,7 @@ async fn respond(socket: &Watched, peer: impl Clone + Send + Sync + 'static, sha
         let response = shared.router.clone().call(request);
         async move {
             let mut response = response.await?;
-            if is_spare || shared.draining.0.is_cancelled() {
+            if is_spare || shared.draining.0.is_cancelled() || !is_read.load(Ordering::Relaxed) {
                 response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response.map(|body| {
@@ -106,6 +118,13 @@ async fn respond(socket: &Watched, peer: impl Clone + Send + Sync + 'static, sha
         () = socket.activity.closing.cancelled() => {
             // hyper would wait for the rest of the head, while the server needs the room.
             if !shared.draining.0.is_cancelled() && socket.activity.is_silent_in_head() {
+                return;
+            }
+            // Its client has just connected, and would not repeat a `POST`.
+            if shared.draining.0.is_cancelled()
+                && !is_used.load(Ordering::Relaxed)
+                && tokio::time::timeout(FIRST_REQUEST_WITHIN, connection.as_mut()).await.is_ok()
+            {
                 return;
             }
             connection.as_mut().graceful_shutdown();
@@ -179,6 +198,30 @@ impl Drop for Responding {
     }
 }
 
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        if frame.is_none() || self.body.is_end_stream() {
+            self.is_read.store(true, Ordering::Relaxed);
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
 impl AsyncRead for Watched {
     fn poll_read(
         self: Pin<&mut Self>,
@@ -224,6 +267,8 @@ const HEAD_WITHIN: Duration = Duration::from_secs(10);
 const STALL_MAX: Duration = Duration::from_secs(30);
 /// Load balancers keep a connection for up to ten minutes, and fail a request if the server closes it first.
 const IDLE_MAX: Duration = Duration::from_secs(660);
+/// A request follows its handshake at once.
+const FIRST_REQUEST_WITHIN: Duration = Duration::from_millis(250);
 const LINGER: Duration = Duration::from_millis(500);
 /// In each direction. It also limits the head of a request.
 const BUFFER_BYTES_MAX: usize = 64 << 10;

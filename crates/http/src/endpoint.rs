@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
-use axum::http::Method;
+use axum::http::{Method, Uri};
 use axum::response::Response;
 use netkernel::BoxFuture;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::api::Action;
+use crate::int64::Shapes;
 use crate::openapi::Operation;
 use crate::problem::{Cause, Problem};
+use crate::query::{self, decode};
 use crate::request::Request;
 
 pub(crate) type Endpoints = BTreeMap<Path, Vec<Endpoint>>;
@@ -22,6 +25,8 @@ pub(crate) struct Endpoint {
     pub(crate) path: Path,
     pub(crate) action: Action,
     pub(crate) describe: Box<Describe>,
+    /// From the OpenAPI document, once all endpoints are listed.
+    pub(crate) shapes: Arc<Shapes>,
     pub(crate) serve: Box<dyn Fn(Request) -> BoxFuture<'static, Answer> + Send + Sync>,
 }
 
@@ -37,7 +42,7 @@ impl Endpoint {
         serve: impl Fn(Request) -> F + Send + Sync + 'static,
     ) -> Self {
         let method = match action {
-            Action::Follow | Action::Read | Action::Describe => Method::GET,
+            Action::Follow | Action::Read | Action::Describe | Action::List => Method::GET,
             Action::Start => Method::PUT,
             Action::Call | Action::Signal | Action::Cancel | Action::Work => Method::POST,
         };
@@ -46,13 +51,14 @@ impl Endpoint {
             path: Path::of(path),
             action,
             describe: Box::new(describe),
+            shapes: Arc::default(),
             serve: Box::new(move |request| Box::pin(serve(request))),
         }
     }
 
     /// As [`Target::name`](crate::Target::name).
     pub(crate) fn name(&self) -> &str {
-        let has_name = matches!(self.action, Action::Call | Action::Follow | Action::Signal);
+        let has_name = matches!(self.action, Action::Call | Action::Follow | Action::Signal | Action::List);
         self.path.0.last().filter(|_| has_name).map_or("", String::as_str)
     }
 }
@@ -63,15 +69,18 @@ impl Path {
     }
 
     /// Returns the key too, which is empty in a section without keys.
-    pub(crate) fn parse(path: &str) -> Result<(Self, String), Problem> {
-        let mut path = Self(path.split('/').skip(1).map(decode).collect::<Result<_, _>>()?);
+    pub(crate) fn parse(uri: &Uri) -> Result<(Self, String), Problem> {
+        let mut path = Self(uri.path().split('/').skip(1).map(decode).collect::<Result<_, _>>()?);
         if !path.has_key() {
             return Ok((path, String::new()));
         }
         if path.0.len() <= KEY_AT {
             return Err(Problem::no_route());
         }
-        let key = path.0.remove(KEY_AT);
+        let mut key = path.0.remove(KEY_AT);
+        if key == KEY_IN_QUERY {
+            key = query::one(uri, "key")?.unwrap_or(key);
+        }
         if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
             return Err(Problem::new(Cause::InvalidRequest, format!("a key has 1 to {KEY_BYTES_MAX} bytes")));
         }
@@ -79,20 +88,15 @@ impl Path {
     }
 
     pub(crate) fn has_key(&self) -> bool {
-        self.0.first().is_some_and(|section| section == "servers" || section == "workflows")
+        matches!(self.section(), "servers" | "workflows")
+    }
+
+    pub(crate) fn section(&self) -> &str {
+        self.0.first().map_or("", String::as_str)
     }
 
     pub(crate) fn kind(&self) -> &str {
         self.0.get(1).map_or("", String::as_str)
-    }
-}
-
-/// A proxy could read a stray `%` in another way, so it is an error.
-fn decode(segment: &str) -> Result<String, Problem> {
-    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    match percent_decode_str(segment).decode_utf8() {
-        Ok(text) if segment.split('%').skip(1).all(is_escape) => Ok(text.into_owned()),
-        _ => Err(Problem::new(Cause::InvalidRequest, "the path is not percent-encoded UTF-8")),
     }
 }
 
@@ -110,6 +114,8 @@ impl fmt::Display for Path {
 }
 
 const KEY_AT: usize = 2;
+/// In place of a key, it refers to the parameter `key`. Without that parameter it is a key like any other.
+pub(crate) const KEY_IN_QUERY: &str = "-";
 /// That of the store, also for idempotency keys.
 pub(crate) const KEY_BYTES_MAX: usize = 255;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');

@@ -31,20 +31,26 @@
 //!
 //! # Module map
 //!
-//! - [`Api`] lists endpoints: those of `servers`, and with the feature `workflow` those of `runs` and `tasks`. `openapi` describes them.
+//! - [`Api`] lists endpoints: those of `servers` and `lists`, and with the feature `workflow` those of `runs` and `tasks`. `openapi` describes them.
 //! - `dispatch` takes a request to its endpoint, `request` reads it, and `problem` and `events` write the answers.
+//! - `int64` converts 64-bit integers to and from strings.
 //! - [`Serving`] accepts connections and drains them. `connection` bounds each one's time.
 //! - [`design`] has the reasons.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod access;
 mod api;
 mod connection;
 mod connections;
 mod dispatch;
 mod endpoint;
 mod events;
+mod idempotency;
+mod int64;
+mod lists;
 mod openapi;
 mod problem;
+mod query;
 mod request;
 #[cfg(feature = "workflow")]
 mod runs;
@@ -54,6 +60,7 @@ mod serving;
 #[cfg(feature = "workflow")]
 mod tasks;
 
+pub use access::{Access, Scheme};
 pub use api::{Action, Api, Authorized, ListError, Target};
 pub use axum;
 pub use schemars;

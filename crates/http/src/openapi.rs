@@ -10,8 +10,11 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 use crate::api::{Action, Api};
-use crate::endpoint::{Endpoint, KEY_BYTES_MAX};
-use crate::problem::{self, Problem};
+use crate::endpoint::{Answer, Endpoint, KEY_BYTES_MAX, KEY_IN_QUERY};
+use crate::int64::{Int64, Shapes, formats};
+use crate::problem::{self, Cause, Problem};
+use crate::query;
+use crate::request::Request;
 use crate::schemas::schema;
 
 /// The description of one endpoint.
@@ -28,20 +31,57 @@ struct Schemas {
     outputs: SchemaGenerator,
 }
 
-pub(crate) fn endpoint(api: &Api) -> Endpoint {
+/// Lists `openapi.json`, and gives each other endpoint its schemas.
+pub(crate) fn add_document(api: &mut Api) {
     let document = Arc::new(document(api));
-    Endpoint::new(
-        Action::Describe,
-        &["openapi.json"],
-        |_| (),
-        move |request| {
-            let uri = request.head.extensions.get().map_or(&request.head.uri, |OriginalUri(uri)| uri);
-            let base = uri.path().rsplit_once('/').map(|(base, _)| base).filter(|base| !base.is_empty());
-            let mut document = Value::clone(&document);
-            document["servers"] = json!([{"url": base.unwrap_or("/")}]);
-            std::future::ready(Ok(problem::json(document.to_string())))
-        },
-    )
+    for endpoint in api.endpoints.values_mut().flatten() {
+        let operation =
+            &document["paths"][endpoint.path.to_string()][endpoint.method.as_str().to_lowercase()];
+        endpoint.shapes = Arc::new(Shapes { document: Arc::clone(&document), operation: operation.clone() });
+    }
+    let int64 = api.int64;
+    let serve = move |request| std::future::ready(serve(Value::clone(&document), int64, &request));
+    api.add(Endpoint::new(Action::Describe, &["openapi.json"], |_| (), serve));
+}
+
+/// Describes keys and integers in the forms that the request asks for.
+fn serve(mut document: Value, default: Int64, request: &Request) -> Answer {
+    let uri = request.head.extensions.get().map_or(&request.head.uri, |OriginalUri(uri)| uri);
+    let base = uri.path().rsplit_once('/').map(|(base, _)| base).filter(|base| !base.is_empty());
+    document["servers"] = json!([{"url": base.unwrap_or("/")}]);
+    match query::one(&request.head.uri, "keys")?.as_deref() {
+        None | Some("path") => {}
+        Some("query") => move_keys_to_query(&mut document),
+        Some(_) => return Err(Problem::new(Cause::InvalidRequest, "`keys` is `path` or `query`")),
+    }
+    if request.int64 != default {
+        let schema = json!({"type": "string", "enum": [request.int64.name()]});
+        for parameters in parameter_lists(&mut document) {
+            parameters
+                .push(json!({"in": "query", "name": Int64::PARAMETER, "required": true, "schema": schema}));
+        }
+    }
+    formats::apply(&mut document, request.int64);
+    Ok(problem::json(document.to_string()))
+}
+
+fn move_keys_to_query(document: &mut Value) {
+    for key in parameter_lists(document).flatten().filter(|parameter| parameter["in"] == "path") {
+        key["in"] = "query".into();
+    }
+    if let Value::Object(paths) = document["paths"].take() {
+        document["paths"] =
+            paths.into_iter().map(|(path, methods)| (path.replace("{key}", KEY_IN_QUERY), methods)).collect();
+    }
+}
+
+fn parameter_lists(document: &mut Value) -> impl Iterator<Item = &mut Vec<Value>> {
+    fn fields(object: &mut Value) -> impl Iterator<Item = &mut Value> {
+        object.as_object_mut().into_iter().flat_map(Map::values_mut)
+    }
+    fields(&mut document["paths"])
+        .flat_map(fields)
+        .filter_map(|operation| operation["parameters"].as_array_mut())
 }
 
 fn document(api: &Api) -> Value {
@@ -74,7 +114,13 @@ fn document(api: &Api) -> Value {
         "paths": paths,
         "components": {"schemas": definitions},
     });
+    if !api.schemes.is_empty() {
+        let schemes = Map::from_iter(api.schemes.iter().map(|scheme| scheme.describe()));
+        document["security"] = schemes.keys().map(|name| json!({name: []})).collect();
+        document["components"]["securitySchemes"] = schemes.into();
+    }
     resolve_inputs(&mut document);
+    describe_units(&mut document);
     document
 }
 
@@ -130,6 +176,21 @@ fn resolve_inputs(json: &mut Value) {
     }
 }
 
+/// Makes `()` a constant. The type `null` gives Go code that does not compile, except as one of several alternatives.
+fn describe_units(json: &mut Value) {
+    match json {
+        Value::Array(items) => {
+            items.iter_mut().filter(|item| item["type"] != "null").for_each(describe_units)
+        }
+        Value::Object(fields) if fields.get("type").is_some_and(|name| name == "null") => {
+            fields.remove("type");
+            fields.insert("const".to_owned(), Value::Null);
+        }
+        Value::Object(fields) => fields.values_mut().for_each(describe_units),
+        _ => {}
+    }
+}
+
 fn key_schema() -> Value {
     json!({"type": "string", "minLength": 1, "maxLength": KEY_BYTES_MAX})
 }
@@ -173,7 +234,9 @@ impl Operation<'_> {
 
     /// OpenAPI 3.1 has no place for the schema of an event, so that is an extension.
     pub(crate) fn streams(&mut self, data: &Value) {
-        self.parameter("query", "from", &json!({"type": "integer", "minimum": 0}));
+        // Generated clients cannot send a parameter with two types.
+        let from = "The number of the first entry. The word `now` skips all present entries.";
+        self.parameter("query", "from", &json!({"type": "integer", "minimum": 0, "description": from}));
         self.parameter("header", "Last-Event-ID", &json!({"type": "string"}));
         self.json["responses"]["200"] =
             json!({"description": "Server-sent events.", "content": {"text/event-stream": {"x-data": data}}});

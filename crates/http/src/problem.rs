@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
-use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use netkernel::input::quote::shortened;
@@ -34,6 +34,7 @@ pub(crate) enum Cause {
     InvalidRequest,
     MalformedJson,
     InvalidValue,
+    Unauthenticated,
     Forbidden,
     NoRoute,
     NoRun,
@@ -52,7 +53,7 @@ pub(crate) enum Cause {
     OutcomeUnknown,
 }
 
-/// Whether the request was executed. After `maybe`, repeat it only with its idempotency key.
+/// Whether the request was executed. The status says whether to retry: do so after 503 and 504, with the same idempotency key, and never after 409.
 #[derive(Debug, Clone, Copy, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -66,6 +67,7 @@ impl Cause {
     fn status(self) -> StatusCode {
         match self {
             Self::InvalidRequest | Self::MalformedJson | Self::InvalidValue => StatusCode::BAD_REQUEST,
+            Self::Unauthenticated => StatusCode::UNAUTHORIZED,
             Self::Forbidden => StatusCode::FORBIDDEN,
             Self::NoRoute | Self::NoRun => StatusCode::NOT_FOUND,
             Self::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
@@ -98,7 +100,10 @@ impl Problem {
     }
 
     pub(crate) fn no_route() -> Self {
-        Self::new(Cause::NoRoute, "this path is not listed; write a slash within a key as `%2F`")
+        Self::new(
+            Cause::NoRoute,
+            "this path is not listed; if a key has a slash, write `-` in its place and add `?key=<key>`, because a proxy may decode `%2F`",
+        )
     }
 
     /// The reason is about the client's own JSON.
@@ -168,6 +173,7 @@ impl From<durable::Error> for Problem {
             Error::Unavailable { .. } => Self::new(Cause::Unavailable, "the store is unavailable"),
             Error::Unknown { .. } => Self::new(Cause::OutcomeUnknown, "the store has not answered in time"),
             Error::Overloaded => Self::new(Cause::Overloaded, "too many requests wait for this key"),
+            Error::IndexIncomplete { .. } => Self::new(Cause::Unavailable, "the index is being built"),
             Error::TooLarge { .. } => Self::new(Cause::TooLarge, error.to_string()),
             Error::IdempotencyKeyReused => Self::new(Cause::IdempotencyKeyReused, error.to_string()),
             Error::Invalid { .. } | Error::UnknownKind { .. } => Self::rejected_by_leader(&error),
@@ -178,7 +184,7 @@ impl From<durable::Error> for Problem {
 }
 
 /// Once in each period of ten seconds, because an outage would flood the log.
-fn is_time_to_warn() -> bool {
+pub(crate) fn is_time_to_warn() -> bool {
     static WARNED: AtomicU64 = AtomicU64::new(0);
     let period = netkernel::host::time_of_day().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / 10;
     WARNED.swap(period, Ordering::Relaxed) != period
@@ -189,6 +195,9 @@ impl IntoResponse for Problem {
         let mut response = (self.code.status(), [(CONTENT_TYPE, MEDIA_TYPE)], self.to_json()).into_response();
         if self.code.status() == StatusCode::SERVICE_UNAVAILABLE {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        if self.code == Cause::Unauthenticated {
+            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         response
     }

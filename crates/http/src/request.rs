@@ -14,7 +14,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use crate::connections::Spare;
-use crate::endpoint::KEY_BYTES_MAX;
+use crate::int64::{self, Int64, Shapes};
 use crate::problem::{Cause, Problem};
 use crate::serving::Draining;
 
@@ -24,7 +24,11 @@ pub(crate) struct Request {
     /// Well-formed JSON without space around it. An empty body is `null`.
     pub(crate) body: String,
     pub(crate) timeout: Duration,
+    pub(crate) wait_max: Duration,
     pub(crate) streams: Arc<Semaphore>,
+    pub(crate) idempotency_key: Option<String>,
+    pub(crate) int64: Int64,
+    pub(crate) shapes: Arc<Shapes>,
 }
 
 /// The bytes that the bodies of all unanswered requests may still take.
@@ -41,14 +45,9 @@ impl Request {
         }
     }
 
-    pub(crate) fn idempotency_key(&self) -> Result<Option<&str>, Problem> {
-        match self.header("Idempotency-Key")? {
-            Some(key) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => Err(Problem::new(
-                Cause::InvalidRequest,
-                format!("`Idempotency-Key` has 1 to {KEY_BYTES_MAX} bytes"),
-            )),
-            key => Ok(key),
-        }
+    /// Reads the body as its type, which may get its 64-bit integers as strings. `read` must have no effect.
+    pub(crate) fn read<T>(&self, read: &dyn Fn(&str) -> Result<T, Problem>) -> Result<T, Problem> {
+        int64::read(&self.body, &self.shapes, read)
     }
 
     /// Further parameters may be meant for middleware.
@@ -88,9 +87,9 @@ impl Bodies {
     pub(crate) async fn read(
         &self,
         head: &Parts,
-        body: Body,
+        body: &mut Body,
     ) -> Result<(String, Option<SemaphorePermit<'_>>), Problem> {
-        if head.method == Method::GET {
+        if matches!(head.method, Method::GET | Method::HEAD) {
             return Ok((String::new(), None));
         }
         if !is_json(&head.headers) {
@@ -106,7 +105,7 @@ impl Bodies {
         Ok((well_formed(&bytes)?.to_owned(), Some(counted)))
     }
 
-    async fn collect(&self, mut body: Body) -> Result<(Vec<u8>, SemaphorePermit<'_>), Problem> {
+    async fn collect(&self, body: &mut Body) -> Result<(Vec<u8>, SemaphorePermit<'_>), Problem> {
         let too_large =
             || Problem::new(Cause::TooLarge, format!("the body is over the limit of {BYTES_MAX} bytes"));
         let count = |bytes: usize| {
@@ -128,6 +127,8 @@ impl Bodies {
             counted.merge(count(data.len())?);
             bytes.extend_from_slice(data);
         }
+        // A chunked body never reports that it has ended.
+        *body = Body::empty();
         Ok((bytes, counted))
     }
 }

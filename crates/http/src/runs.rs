@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use axum::response::sse::Event;
 use durable::{Caller, Value};
 use genserver::schema::SchemaOf;
 use netkernel::host;
@@ -18,7 +17,8 @@ use workflow::{Command, Error, Payload, Progress, Run, Status, Updates, Workflow
 
 use crate::api::{Action, Api};
 use crate::endpoint::{Answer, Endpoint, Path};
-use crate::events::{self, Source, Start};
+use crate::events::{self, Item, Source, Start};
+use crate::int64::{self, Shapes};
 use crate::openapi::Operation;
 use crate::problem::{self, Cause, Executed, Problem, to_json};
 use crate::request::Request;
@@ -109,7 +109,8 @@ impl Api {
             operation.returns_nothing("202", "The signal is stored.");
         };
         let serve = move |run: AnyRun, request: Request| async move {
-            configured(run.send(Signal::named(name), &checked::<T>(&request.body)?), &request)?.await?;
+            let value = request.read(&exact_value::<T>)?;
+            configured(run.send(Signal::named(name), &value), &request).await?;
             Ok(StatusCode::ACCEPTED.into_response())
         };
         self.add_to_run(Action::Signal, &[flow.name(), "signals", name], describe, serve);
@@ -137,8 +138,13 @@ impl Api {
     }
 }
 
-/// Fails unless the JSON is a `T` with all its fields and digits.
+/// Like [`exact_value`], for a part of a body. Its 64-bit integers may be strings.
 pub(crate) fn checked<T: Serialize + DeserializeOwned>(text: &str) -> Result<Value, Problem> {
+    int64::read(text, &Shapes::default(), &exact_value::<T>)
+}
+
+/// Fails unless the JSON is a `T` with all its fields and digits.
+pub(crate) fn exact_value<T: Serialize + DeserializeOwned>(text: &str) -> Result<Value, Problem> {
     serde_json::from_str::<T>(text).map_err(Problem::invalid_value)?;
     let rewrite = |text: &str| serde_json::to_string(&serde_json::from_str::<T>(text).ok()?).ok();
     exact::check(text, Narrowing::Rejected, &rewrite).map_err(Problem::invalid_value)?;
@@ -148,16 +154,17 @@ pub(crate) fn checked<T: Serialize + DeserializeOwned>(text: &str) -> Result<Val
     Value::parse_exact(text).map_err(Problem::invalid_value)
 }
 
-fn configured<T>(command: Command<T>, request: &Request) -> Result<Command<T>, Problem> {
+fn configured<T>(command: Command<T>, request: &Request) -> Command<T> {
     let command = command.timeout(request.timeout);
-    Ok(match request.idempotency_key()? {
+    match &request.idempotency_key {
         Some(key) => command.idempotency_key(key),
         None => command,
-    })
+    }
 }
 
 async fn start<I: Serialize + DeserializeOwned>(run: AnyRun, request: Request) -> Answer {
-    let is_new = configured(run.start(&checked::<I>(&request.body)?), &request)?.await?;
+    let input = request.read(&exact_value::<I>)?;
+    let is_new = configured(run.start(&input), &request).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT }.into_response())
 }
 
@@ -206,18 +213,21 @@ async fn result<O: Serialize + DeserializeOwned>(run: AnyRun<O>, request: Reques
     let result = async { Ok(problem::json(to_json(&run.result().await?)?)) };
     // Without this read, a short wait could not tell a slow store from a run that has not ended.
     if run.describe().await?.status.has_ended() {
-        return result.await;
+        let answer = tokio::time::timeout(request.timeout, result).await;
+        return answer.unwrap_or_else(|_| Err(Problem::new(Cause::Unavailable, "the store is unavailable")));
     }
+    let wait = Duration::from_secs(seconds).min(request.wait_max);
     let _counted = request.stay_open()?;
     host::select! {
         biased;
-        () = request.end_after(Duration::from_secs(seconds)) => Ok(StatusCode::ACCEPTED.into_response()),
+        () = request.end_after(wait) => Ok(StatusCode::ACCEPTED.into_response()),
         answer = result, if seconds > 0 => answer,
     }
 }
 
 fn describe_result(output: SchemaOf, operation: &mut Operation<'_>) {
-    operation.named("result", "Waits up to `wait` seconds for the end of the run.");
+    operation
+        .named("result", "Waits up to `wait` seconds for the end of the run. The server may answer earlier.");
     operation.parameter(
         "query",
         "wait",
@@ -237,7 +247,7 @@ async fn cancel(run: AnyRun, request: Request) -> Answer {
     if run.describe().await?.status == Status::Scheduled {
         return Err(Problem::new(Cause::Forbidden, "only an operator may cancel a schedule"));
     }
-    configured(run.cancel(), &request)?.await?;
+    configured(run.cancel(), &request).await?;
     Ok(StatusCode::ACCEPTED.into_response())
 }
 
@@ -250,44 +260,55 @@ fn describe_cancel(operation: &mut Operation<'_>) {
 
 async fn progress(run: AnyRun, request: Request) -> Answer {
     let start = Start::of(&request)?;
-    let updates = match start.cursor.as_deref() {
+    let mut updates = match &start {
         // This status makes `EventSource` stop.
-        Some(END) => return Ok(StatusCode::NO_CONTENT.into_response()),
-        Some(cursor) => run.progress(0).after(cursor),
-        None => run.progress(start.from),
+        Start::After(cursor) if cursor == END => return Ok(StatusCode::NO_CONTENT.into_response()),
+        Start::After(cursor) => run.progress(0).after(cursor),
+        Start::Number(number) => run.progress(*number),
+        Start::Now => run.progress(0),
     };
     events::checked(updates.cursor())?;
-    let exists = run.describe().await.map_err(Problem::from);
-    events::respond(&request, exists.map(|_| RunEvents(Some(updates))))
+    let opened = async {
+        run.describe().await?;
+        if matches!(start, Start::Now) {
+            updates.skip_to_end().await?;
+        }
+        Ok(RunEvents(Some(updates)))
+    };
+    events::respond(&request, opened.await)
 }
 
 fn describe_progress(operation: &mut Operation<'_>) {
     operation.named(
         "progress",
-        "What its steps emit, with the events `step-restarted`, `step-ended`, `gap` and at last `end`.",
+        "What its steps emit, with the events `step-restarted`, `step-ended`, `gap`, `unreadable` and at last `end`.",
     );
     operation.streams(&json!({"type": "object", "properties": {"step": {"type": "string"}, "value": {}}}));
     operation.returns_nothing("204", "The client has had the last event.");
 }
 
 impl Source for RunEvents {
-    async fn next(&mut self) -> Result<Option<Event>, Problem> {
+    async fn next(&mut self) -> Result<Option<Item>, Problem> {
         let Some(updates) = &mut self.0 else { return Ok(None) };
-        let about = |name, step: String| Event::default().event(name).data(json!({"step": step}).to_string());
-        let event = match updates.next().await {
+        let number = updates.position();
+        Ok(Some(match updates.next().await {
             Ok(Some((_, Progress::Value(step, value)))) => {
-                Event::default().data(format!(r#"{{"step":{},"value":{value}}}"#, json!(step)))
+                Item::Entry(format!(r#"{{"step":{},"value":{value}}}"#, json!(step)))
             }
-            Ok(Some((_, Progress::Restarted(step)))) => about("step-restarted", step),
-            Ok(Some((_, Progress::Ended(step)))) => about("step-ended", step),
+            Ok(Some((_, Progress::Restarted(step)))) => Item::Notice("step-restarted", json!({"step": step})),
+            Ok(Some((_, Progress::Ended(step)))) => Item::Notice("step-ended", json!({"step": step})),
             Ok(None) => {
                 self.0 = None;
-                return Ok(Some(Event::default().event(END).data("{}").id(END)));
+                Item::Notice(END, json!({}))
             }
-            Err(Error::Store(durable::Error::Gap { first })) => events::gap(first),
+            Err(Error::Store(durable::Error::Gap { first })) => Item::gap(first),
+            Err(error) if updates.position() > number => Item::unreadable(number, &error),
             Err(error) => return Err(error.into()),
-        };
-        Ok(Some(event.id(events::checked(updates.cursor())?)))
+        }))
+    }
+
+    fn id(&self) -> Option<String> {
+        self.0.as_ref().map_or_else(|| Some(END.to_owned()), Updates::cursor)
     }
 }
 

@@ -1,11 +1,11 @@
 //! The JSON schemas of the types that a constant names.
 
 use durable::Log;
-use durable::names::Field;
+use durable::names::{Field, Index};
 use genserver::schema::{SchemaOf, any};
 use schemars::{JsonSchema, SchemaGenerator};
 #[cfg(feature = "workflow")]
-use workflow::names::{Flow, Signal, Task, View};
+use workflow::names::{Flow, Signal, Task, View, ViewIndex};
 
 /// The constant `N` if its types derive [`JsonSchema`], or else [`AnyJson`] of it.
 #[diagnostic::on_unimplemented(
@@ -48,6 +48,21 @@ described!(Task<I, O>, <I, O>, I, O);
 described!(Signal<T>, <T>, T, T);
 #[cfg(feature = "workflow")]
 described!(View<T>, <T>, T, T);
+
+#[diagnostic::do_not_recommend]
+impl<S, K: JsonSchema> Described<Self> for Index<S, K> {
+    fn with_schemas(self) -> (Self, SchemaOf, SchemaOf) {
+        (self, schema::<K>(), schema::<K>())
+    }
+}
+
+#[cfg(feature = "workflow")]
+#[diagnostic::do_not_recommend]
+impl<V: JsonSchema, K> Described<Self> for ViewIndex<V, K> {
+    fn with_schemas(self) -> (Self, SchemaOf, SchemaOf) {
+        (self, schema::<V>(), schema::<V>())
+    }
+}
 
 pub(crate) fn schema<T: JsonSchema>() -> SchemaOf {
     SchemaGenerator::subschema_for::<T>

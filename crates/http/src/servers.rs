@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use axum::response::sse::Event;
-use durable::names::{Field, Server};
+use durable::names::{Field, FieldReader, Server};
 use durable::{Durable, DurableCall, Follower, Log};
 use genserver::schema::{Method, any, methods};
 use genserver::{GenServer, JsonCast, JsonFailure, JsonRequest, Wire};
@@ -16,9 +15,9 @@ use serde_json::{Value, json};
 
 use crate::api::{Action, Api};
 use crate::endpoint::{Answer, Endpoint};
-use crate::events::{self, Source, Start};
+use crate::events::{self, Item, Source, Start};
 use crate::openapi::Operation;
-use crate::problem::{self, Executed, Problem, to_json};
+use crate::problem::{self, Executed, Problem};
 use crate::request::Request;
 use crate::schemas::{Described, schema};
 
@@ -58,22 +57,13 @@ impl Api {
         let describe = move |operation: &mut Operation<'_>| {
             operation.named(
                 &format!("follow_{}", log.name()),
-                "Each entry once, in order. The event `gap` reports lost ones.",
+                "Each entry once, in order. The events `gap` and `unreadable` report missing ones.",
             );
             let entry = operation.output(entry);
             operation.streams(&entry);
         };
-        let reader = self.store.get(log);
-        let serve = move |request: Request| {
-            let follower = Start::of(&request).and_then(|start| {
-                let mut follower = reader.follow(&request.key, start.from);
-                if let Some(cursor) = start.cursor {
-                    follower = follower.after(&cursor);
-                }
-                events::checked(follower.cursor()).map(|_| follower)
-            });
-            std::future::ready(events::respond(&request, follower))
-        };
+        let store = self.store.clone();
+        let serve = move |request| follow(store.get(log), request);
         self.add(Endpoint::new(Action::Follow, &["servers", log.kind(), log.name()], describe, serve));
         self
     }
@@ -98,16 +88,14 @@ impl Api {
 }
 
 async fn call<S>(servers: Durable<S>, method: Arc<Method>, request: Request) -> Answer {
-    let text = [&request.body, JsonRequest::STRICT].concat();
-    // Outside the scope of a system no address can be read, so an argument cannot point at another tenant's key.
-    (method.read)(&text).map_err(Problem::invalid_value)?;
+    let text = read_arguments(&method, &request)?;
     let message = JsonRequest { tag: method.tag.to_owned(), version: Some(method.version), text };
     let server = servers.key(&request.key);
     if !method.is_call {
-        configured(server.cast_json(JsonCast(message)), &request)?.await?;
+        configured(server.cast_json(JsonCast(message)), &request).await?;
         return Ok(StatusCode::ACCEPTED.into_response());
     }
-    match configured(server.call_json(message), &request)?.await? {
+    match configured(server.call_json(message), &request).await? {
         Ok(reply) if method.returns_result => unwrapped(&reply),
         Ok(reply) => Ok(problem::json(reply)),
         Err(failure @ JsonFailure::Refused { .. }) => Err(Problem::rejected_by_leader(&failure)),
@@ -115,12 +103,21 @@ async fn call<S>(servers: Durable<S>, method: Arc<Method>, request: Request) -> 
     }
 }
 
-fn configured<R>(call: DurableCall<R>, request: &Request) -> Result<DurableCall<R>, Problem> {
+fn read_arguments(method: &Method, request: &Request) -> Result<String, Problem> {
+    request.read(&|body| {
+        let text = [body, JsonRequest::STRICT].concat();
+        // Outside the scope of a system no address can be read, so an argument cannot point at another tenant's key.
+        (method.read)(&text).map_err(Problem::invalid_value)?;
+        Ok(text)
+    })
+}
+
+fn configured<R>(call: DurableCall<R>, request: &Request) -> DurableCall<R> {
     let call = call.timeout(request.timeout);
-    Ok(match request.idempotency_key()? {
+    match &request.idempotency_key {
         Some(key) => call.idempotency_key(key),
         None => call,
-    })
+    }
 }
 
 fn unwrapped(reply: &str) -> Answer {
@@ -174,13 +171,32 @@ fn arguments(method: &Method, operation: &mut Operation<'_>) -> Value {
     object
 }
 
+async fn follow<T: Serialize + DeserializeOwned + 'static>(
+    log: FieldReader<Log<T>>,
+    request: Request,
+) -> Answer {
+    let mut follower = log.follow(&request.key, 0);
+    let follower = match Start::of(&request)? {
+        Start::Number(number) => Ok(log.follow(&request.key, number)),
+        Start::After(cursor) => Ok(follower.after(&cursor)),
+        Start::Now => follower.skip_to_end().await.map(|()| follower),
+    };
+    events::respond(&request, follower.map_err(Problem::from))
+}
+
 impl<T: Serialize + DeserializeOwned + 'static> Source for Follower<T> {
-    async fn next(&mut self) -> Result<Option<Event>, Problem> {
-        let event = match Follower::next(self).await {
-            Ok((_, entry)) => Event::default().data(to_json(&entry)?),
-            Err(durable::Error::Gap { first }) => events::gap(first),
+    async fn next(&mut self) -> Result<Option<Item>, Problem> {
+        let number = self.position();
+        Ok(Some(match Follower::next(self).await.map(|(_, entry)| serde_json::to_string(&entry)) {
+            Ok(Ok(json)) => Item::Entry(json),
+            Ok(Err(error)) => Item::unreadable(number, &error),
+            Err(durable::Error::Gap { first }) => Item::gap(first),
+            Err(error) if self.position() > number => Item::unreadable(number, &error),
             Err(error) => return Err(error.into()),
-        };
-        Ok(Some(event.id(events::checked(self.cursor())?)))
+        }))
+    }
+
+    fn id(&self) -> Option<String> {
+        self.cursor()
     }
 }

@@ -3,14 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use axum::extract::{Query, Request, State};
-use axum::http::StatusCode;
+use axum::Router;
+use axum::extract::{Request, State};
 use axum::middleware::map_request_with_state;
-use axum::routing::get;
-use axum::{Extension, Json, Router};
 use clusterluck::app::prelude::*;
-use clusterluck::http::{Action, ListError, Target};
-use serde_json::{Value, json};
+use clusterluck::http::{Access, Action, ListError, Scheme, Target};
 
 use crate::project::{COMMENTS, PROJECTS};
 use crate::tenant::TENANTS;
@@ -22,15 +19,9 @@ type Tokens = HashMap<String, User>;
 #[derive(Clone, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum User {
-    Anonymous,
     Tenant(String),
     Worker,
     Admin,
-}
-
-#[derive(Deserialize)]
-struct Page {
-    after: Option<String>,
 }
 
 pub(crate) fn routes(node: &Node, tokens: Tokens) -> Result<Router, ListError> {
@@ -42,17 +33,23 @@ pub(crate) fn routes(node: &Node, tokens: Tokens) -> Result<Router, ListError> {
         .follow(COMMENTS)
         .workflow(UPLOADS)
         .view(OVERVIEW)
+        .view_index(BY_START)
         .signal(UPLOADS, APPROVAL)
         .tasks(TRANSCRIBE)
-        .authorize(|request, target| request.extensions.get().is_some_and(|user| may(user, target)));
-    let router = Router::new().nest("/api", api.router()?).route("/uploads", get(list_uploads));
-    Ok(router.layer(map_request_with_state(Arc::new(tokens), authenticate)).with_state(node.clone()))
+        .security(Scheme::Bearer)
+        .security(Scheme::Cookie("token"))
+        .access(|request, target| match request.extensions.get() {
+            _ if target.action == Action::Describe => Access::Allowed,
+            Some(user) => may(user, target).into(),
+            None => Access::Unauthenticated,
+        });
+    let router = Router::new().nest("/api", api.router()?);
+    Ok(router.layer(map_request_with_state(Arc::new(tokens), authenticate)))
 }
 
 fn may(user: &User, target: &Target<'_>) -> bool {
     match user {
-        _ if target.action == Action::Describe => true,
-        User::Anonymous => false,
+        User::Tenant(tenant) if target.action == Action::List => target.key == tenant,
         User::Tenant(tenant) if target.kind == TENANTS.name() => {
             target.key == tenant && target.name == "show"
         }
@@ -68,28 +65,8 @@ async fn authenticate(State(tokens): State<Arc<Tokens>>, mut request: Request) -
     let bearer = header("authorization").and_then(|value| value.strip_prefix("Bearer "));
     let cookie =
         header("cookie").and_then(|value| value.split("; ").find_map(|cookie| cookie.strip_prefix("token=")));
-    let user = bearer.or(cookie).and_then(|token| tokens.get(token)).cloned();
-    request.extensions_mut().insert(user.unwrap_or(User::Anonymous));
+    if let Some(user) = bearer.or(cookie).and_then(|token| tokens.get(token)) {
+        request.extensions_mut().insert(user.clone());
+    }
     request
-}
-
-/// The tenant's uploads, the newest first.
-async fn list_uploads(
-    State(node): State<Node>,
-    Extension(user): Extension<User>,
-    Query(page): Query<Page>,
-) -> Result<Json<Value>, StatusCode> {
-    let User::Tenant(tenant) = user else { return Err(StatusCode::FORBIDDEN) };
-    let mut listing = node.get(BY_START).prefix(&tenant).rev();
-    if let Some(cursor) = page.after {
-        listing = listing.after(&cursor);
-    }
-    match listing.take(20).await {
-        Ok(uploads) => Ok(Json(json!({"uploads": uploads, "after": listing.cursor()}))),
-        Err(workflow::Error::Store(durable::Error::Invalid { .. })) => Err(StatusCode::BAD_REQUEST),
-        Err(error) => {
-            tracing::warn!(%error, "cannot list the uploads");
-            Err(StatusCode::SERVICE_UNAVAILABLE)
-        }
-    }
 }

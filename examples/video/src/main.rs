@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 
 use crate::project::PROJECTS;
 use crate::tenant::TENANTS;
-use crate::upload::{APPROVAL, BY_START, ENCODE, TRANSCRIBE, UPLOADS};
+use crate::upload::{APPROVAL, BY_START, ENCODE, OVERVIEW, TRANSCRIBE, UPLOADS};
 
 type Error = Box<dyn std::error::Error>;
 
@@ -36,7 +36,7 @@ fn app() -> App {
     App::new()
         .server(TENANTS)
         .server(PROJECTS)
-        .workflow(UPLOADS, upload::upload)
+        .workflow_with(UPLOADS, workflow::Kind::new(upload::upload).initial_view(OVERVIEW, upload::received))
         .signal(UPLOADS, APPROVAL)
         .view_index(BY_START)
         .task(ENCODE, Limits::new().per_tenant(8))

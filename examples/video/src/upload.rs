@@ -111,6 +111,12 @@ fn video_of(key: &str, upload: &Upload) -> Option<Video> {
     is_valid.then(|| Video { tenant: tenant.to_owned(), id: id.to_owned(), minutes: upload.minutes })
 }
 
+/// With this view its tenant's list has an upload from its start.
+pub(crate) fn received(key: &str, upload: &Upload) -> Overview {
+    let (tenant, _) = key.split_once('/').unwrap_or_default();
+    Overview { tenant: tenant.to_owned(), minutes: upload.minutes, stage: "received".to_owned() }
+}
+
 fn show(wf: &Workflow, video: &Video, stage: &str) {
     wf.set_view(
         OVERVIEW,

@@ -4,7 +4,9 @@ use std::convert::Infallible;
 
 use axum::Router;
 use axum::body::Body;
+use clusterluck::app::prelude::*;
 use futures_util::stream;
+use http_api::{Access, Action, Scheme};
 use serde_json::json;
 
 use super::service::*;
@@ -94,7 +96,7 @@ fn only_what_is_listed_can_be_reached() {
         }
         assert_eq!(
             all.ask("DELETE /workflows/orders/a", "").await.fails(405, "wrong-method").headers["allow"],
-            "GET, PUT"
+            "GET, HEAD, PUT"
         );
 
         let some = Http::open(node.http().methods(ACCOUNTS, ["reset"]));
@@ -172,4 +174,96 @@ fn the_document_has_the_types_and_the_place_of_its_router() {
             assert!(document.pointer(rest.split('"').next().unwrap()).is_some(), "{rest}");
         }
     });
+}
+
+#[test]
+fn a_key_in_the_query_is_authorized_and_decoded_once() {
+    on_node(async |node, open| {
+        let http = Http(api(&node).authorize(|_, target| target.key.starts_with("acme/")).router().unwrap());
+        let ask =
+            async |query: &str| http.ask(&format!("POST /servers/accounts/-/context?{query}"), "").await;
+        for (query, key) in
+            [("key=acme//../a", "acme//../a"), ("other=%&key=acme%2F%252F+%2B=", "acme/%2F +=")]
+        {
+            assert_eq!(ask(query).await.json()[0], key);
+        }
+        ask("key=other/a").await.fails(403, "forbidden");
+        for query in ["key=", "key=acme/a&k%65y=other/a", "key=acme/%ff", "key=acme/%"] {
+            ask(query).await.fails(400, "invalid-request");
+        }
+        for (rest, key) in [("-/context", "-"), ("ada/context?key=of-middleware", "ada")] {
+            assert_eq!(open.ask(&format!("POST /servers/accounts/{rest}"), "").await.json()[0], key);
+        }
+        open.ask("POST /servers/accounts/acme/a/context", "").await.fails(404, "no-route").says("proxy");
+        let document = open.ask("GET /openapi.json?keys=query", "").await.json();
+        let key = &document["paths"]["/servers/accounts/-/context"]["post"]["parameters"][0];
+        assert_eq!((&key["in"], &key["required"]), (&json!("query"), &json!(true)));
+    });
+}
+
+#[test]
+fn the_quotes_are_no_part_of_an_idempotency_key_unless_it_was_stored_with_them() {
+    on_node(async |node, http| {
+        let one = r#"{"amount": 1}"#;
+        for key in [r#""a\"\\b""#, r#"a"\b"#] {
+            http.ask_with(ADD, &[("idempotency-key", key)], one).await.is(200, r#""1""#);
+        }
+        // As release 0.1.5 has passed it on.
+        let text = [one, genserver::JsonRequest::STRICT].concat();
+        let message = genserver::JsonRequest { tag: "add".to_owned(), version: Some(1), text };
+        node.get(ACCOUNTS).key("ada").call_json(message).idempotency_key(r#""old""#).await.unwrap().unwrap();
+        http.ask_with(ADD, &[("idempotency-key", r#""old""#)], one).await.is(200, r#""2""#);
+    });
+}
+
+#[test]
+fn a_caller_without_credentials_gets_401_and_the_document_names_their_places() {
+    on_node(async |node, _| {
+        let api = api(&node).security(Scheme::Bearer).security(Scheme::Cookie("token"));
+        let api = api.access(|request, target| match request.headers.get("authorization") {
+            _ if target.action == Action::Describe => Access::Allowed,
+            Some(user) => (user == target.key).into(),
+            None => Access::Unauthenticated,
+        });
+        let http = Http(api.router().unwrap());
+        assert_eq!(
+            http.ask(ADD, "").await.fails(401, "unauthenticated").headers["www-authenticate"],
+            "Bearer"
+        );
+        http.ask_with(ADD, &[("authorization", "bob")], "").await.fails(403, "forbidden");
+        http.ask_with(ADD, &[("authorization", "ada")], r#"{"amount": 1}"#).await.is(200, r#""1""#);
+        let document = http.ask("GET /openapi.json", "").await.json();
+        assert_eq!(document["security"], json!([{"bearer": []}, {"cookie_token": []}]));
+        assert_eq!(document["components"]["securitySchemes"]["cookie_token"]["in"], "cookie");
+    });
+}
+
+#[tokio::test]
+async fn a_kind_remembers_its_idempotency_keys_for_its_own_time() {
+    const METERS: Server<Account> = Server::named("meters");
+    const PAIRS: Flow<(), ()> = Flow::named("pairs");
+    const TICK: Signal<()> = Signal::named("tick");
+    let day = 86_400 * clusterluck::sim::SECOND;
+    let pair = workflow::Kind::new(async |wf: Workflow, ()| {
+        wf.receive(TICK).await?;
+        wf.receive(TICK).await
+    });
+    let app =
+        App::new().server(ACCOUNTS).server_with(METERS, durable::Kind::default().idempotency_ttl(7 * day));
+    let test = app.workflow_with(PAIRS, pair.idempotency_ttl(7 * day)).test().start().await.unwrap();
+    let add = |kind: Server<Account>, key: &str| test.get(kind).key(key).add(1.into(), None);
+    let run = test.get(PAIRS).key("a");
+    run.start(&()).await.unwrap();
+    for (after_a_day, after_a_week) in [(1, 1), (2, 1), (3, 2)] {
+        assert_eq!(add(ACCOUNTS, "a").idempotency_key("17").await.unwrap().ok(), Some(after_a_day.into()));
+        assert_eq!(add(METERS, "a").idempotency_key("17").await.unwrap().ok(), Some(after_a_week.into()));
+        let both = test.store().atomically((add(ACCOUNTS, "b"), add(METERS, "b"))).idempotency_key("17");
+        assert!(both.await.unwrap().is_ok());
+        let balance = test.get(ACCOUNTS).key("b").add(0.into(), None).await.unwrap();
+        assert_eq!(balance.ok(), Some(after_a_week.into()));
+        run.send(TICK, &()).idempotency_key("17").await.unwrap();
+        test.skip(5 * day).await;
+        pass(20).await;
+        assert_eq!(run.describe().await.unwrap().status.has_ended(), after_a_week == 2);
+    }
 }

@@ -127,3 +127,57 @@ fn unfinished_bodies_share_one_budget_until_they_time_out() {
         small().await.is(200, r#""1""#);
     });
 }
+
+#[test]
+fn an_answer_before_the_end_of_its_request_announces_that_the_connection_closes() {
+    on_node(async |_, http| {
+        assert_eq!(http.ask("POST /servers/accounts/ada/other", "{}").await.headers["connection"], "close");
+        let (dialer, _serving) = serve(http.0);
+        let call = "/servers/accounts/ada/forget";
+        for (path, ending, closes) in [
+            ("/", "content-length: 2\r\n\r\n", true),
+            ("/servers/accounts/ada/other", "transfer-encoding: chunked\r\n\r\n", true),
+            (call, "content-length: 9999999\r\n\r\n", true),
+            (call, "content-length: 1\r\n\r\n{", false),
+            (call, "transfer-encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n", false),
+            ("/", "\r\n", false),
+        ] {
+            let request = format!("POST {path} HTTP/1.1\r\ncontent-type: application/json\r\n{ending}");
+            let mut client = dialer.send(&request).await;
+            let mut bytes = Vec::new();
+            let is_closed = tokio::time::timeout(SECOND, client.read_to_end(&mut bytes)).await.is_ok();
+            let says_so = String::from_utf8(bytes).unwrap().contains("connection: close");
+            assert_eq!((is_closed, says_so), (closes, closes), "{request}");
+        }
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_opens_as_the_listener_closes_gets_its_answer() {
+    let (dialer, serving) = serve(Router::new());
+    let client = async {
+        tokio::time::sleep(SECOND * 99 / 100).await;
+        let mut late = dialer.send("").await;
+        tokio::time::sleep(SECOND / 10).await;
+        late.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+        assert!(rest(late).await.0.ends_with("hello"));
+    };
+    assert_eq!(tokio::join!(serving.drain(3 * SECOND), client).0, Ok(()));
+}
+
+#[test]
+fn a_gateway_is_ready_unless_it_drains_or_reaches_no_shard() {
+    on_node(async |node, unlisted| {
+        unlisted.ask("GET /ready", "").await.is(404, "");
+        let http = Http(node.http().ready().authorize(|_, _| false).router().unwrap());
+        http.ask("GET /ready", "").await.is(200, "ready\n");
+        let (dialer, serving) = serve(http.0.clone());
+        let probe = async {
+            pass(1).await;
+            rest(dialer.get("/ready").await).await.0
+        };
+        assert!(tokio::join!(serving.drain(6 * SECOND), probe).1.starts_with("HTTP/1.1 503"));
+        let _stopped = node.shutdown(SECOND).await;
+        http.ask("GET /ready", "").await.fails(503, "unavailable");
+    });
+}

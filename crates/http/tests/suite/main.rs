@@ -3,10 +3,13 @@
 
 mod calls;
 mod connections;
+mod integers;
+mod lists;
 #[cfg(target_os = "linux")]
 mod open_files;
 mod runs;
 mod service;
+mod starts;
 mod streams;
 mod tasks;
 mod views;

@@ -45,3 +45,37 @@ fn a_run_without_a_result_shows_its_status_and_not_its_failure() {
         http.ask("GET /workflows/orders/a/result", "").await.fails(409, "no-result").says("cancelled");
     });
 }
+
+#[test]
+fn a_long_wait_is_answered_within_a_minute() {
+    on_node(async |node, http| {
+        http.ask(START, r#"{"price": 1}"#).await.is(201, "");
+        assert_eq!(seconds_of_long_wait(&http).await, 45);
+        let patient = Http::open(api(&node).longest_wait(300 * clusterluck::sim::SECOND));
+        assert_eq!(seconds_of_long_wait(&patient).await, 70);
+    });
+}
+
+async fn seconds_of_long_wait(http: &Http) -> u64 {
+    let began = tokio::time::Instant::now();
+    http.ask("GET /workflows/orders/a/result?wait=70", "").await.is(202, "");
+    began.elapsed().as_secs()
+}
+
+#[test]
+fn head_has_the_status_and_the_headers_of_get() {
+    on_node(async |_, http| {
+        http.ask("HEAD /workflows/orders/a", "").await.is(404, "");
+        http.ask(START, r#"{"price": 1}"#).await.is(201, "");
+        for (path, media_type) in [
+            ("/workflows/orders/a", "application/json"),
+            ("/workflows/orders/a/progress", "text/event-stream"),
+            ("/openapi.json", "application/json"),
+        ] {
+            let answer = http.ask_with(&format!("HEAD {path}"), &[("content-type", "")], "").await;
+            answer.is(200, "");
+            assert_eq!(answer.headers["content-type"], media_type);
+        }
+        http.ask("HEAD /workflows/orders/a/cancel", "").await.is(405, "");
+    });
+}

@@ -31,12 +31,12 @@ pub(super) struct Account {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-struct Overdrawn {
+pub(super) struct Overdrawn {
     by: Decimal,
 }
 
 #[derive(Serialize, Deserialize)]
-struct WithoutSchema {
+pub(super) struct WithoutSchema {
     any: Value,
     friend: Option<DurableAddr<Account>>,
 }
@@ -51,7 +51,7 @@ pub(super) struct Order {
 #[clusterluck::server]
 impl Account {
     /// Returns the balance.
-    async fn add(&mut self, amount: Decimal, note: Option<String>) -> Result<Decimal, Overdrawn> {
+    pub(super) async fn add(&mut self, amount: Decimal, note: Option<String>) -> Result<Decimal, Overdrawn> {
         self.balance += amount;
         if let Some(note) = note {
             self.notes.push(note);
@@ -121,18 +121,28 @@ type Test = dyn Fn(Arc<Node>) -> netkernel::BoxFuture<'static, ()> + Send + Sync
 pub(super) fn on_node<F: Future<Output = ()> + Send + 'static>(
     test: impl Fn(Arc<Node>, Http) -> F + Copy + Send + Sync + 'static,
 ) {
-    simulate(Arc::new(move |node| Box::pin(test(Arc::clone(&node), Http::open(api(&node))))));
+    on_app(app, move |node| test(Arc::clone(&node), Http::open(api(&node))));
+}
+
+pub(super) fn on_app<F: Future<Output = ()> + Send + 'static>(
+    app: fn() -> App,
+    test: impl Fn(Arc<Node>) -> F + Send + Sync + 'static,
+) {
+    simulate(app, Arc::new(move |node| Box::pin(test(node))));
+}
+
+fn app() -> App {
+    let app = App::new().server(ACCOUNTS).workflow(ORDERS, order).signal(ORDERS, SHIPPED);
+    app.workflow(JOBS, job).task(DOUBLE, Limits::new()).shards(1)
 }
 
 /// It is not generic, so that it is compiled once.
-fn simulate(test: Arc<Test>) {
+fn simulate(app: fn() -> App, test: Arc<Test>) {
     let simulation = Simulation::new(move |world: World| {
         let test = Arc::clone(&test);
         async move {
-            let nodes = world.start(1, async |builder: Builder| {
-                let app = App::new().server(ACCOUNTS).workflow(ORDERS, order).signal(ORDERS, SHIPPED);
-                Ok(app.workflow(JOBS, job).task(DOUBLE, Limits::new()).shards(1).start(builder).await?)
-            });
+            let nodes =
+                world.start(1, move |builder: Builder| async move { Ok(app().start(builder).await?) });
             let tested = async move |node: Arc<Node>| {
                 node.store().ready(30 * SECOND).await.unwrap();
                 test(node).await;

@@ -1,6 +1,7 @@
 //! Logs and progress as server-sent events.
 
 use axum::body::Body;
+use clusterluck::app::prelude::*;
 use clusterluck::sim::SECOND;
 use http_body_util::BodyExt;
 use serde_json::json;
@@ -9,20 +10,20 @@ use super::service::*;
 
 const NOTES_OF_ADA: &str = "GET /servers/accounts/ada/notes";
 
-struct Reader {
+pub(super) struct Reader {
     body: Body,
     last_id: String,
 }
 
 impl Reader {
-    async fn open(http: &Http, line: &str, last_id: &str) -> Self {
+    pub(super) async fn open(http: &Http, line: &str, last_id: &str) -> Self {
         let response = http.send(line, &[("last-event-id", last_id)], Body::empty()).await;
         assert_eq!(response.headers()["content-type"], "text/event-stream");
         Self { body: response.into_body(), last_id: String::new() }
     }
 
     /// The names and data of the events that arrive now.
-    async fn read(&mut self) -> Vec<String> {
+    pub(super) async fn read(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         while let Ok(Some(frame)) = tokio::time::timeout(SECOND, self.body.frame()).await {
             for line in str::from_utf8(frame.unwrap().data_ref().unwrap()).unwrap().split(['\r', '\n']) {
@@ -99,5 +100,65 @@ fn progress_ends_with_its_run() {
         http.ask("POST /workflows/orders/a/cancel", "").await.is(202, "");
         assert_eq!(reader.read().await, ["end", "{}"]);
         http.ask_with(progress, &[("last-event-id", &reader.last_id)], "").await.is(204, "");
+    });
+}
+
+#[test]
+fn a_quiet_or_refused_stream_repeats_the_id_of_its_client() {
+    on_node(async |node, http| {
+        note(&http, "a").await;
+        let mut first = Reader::open(&http, NOTES_OF_ADA, "").await;
+        first.read().await;
+        for http in [http, Http::open(api(&node).streams(0))] {
+            let mut again = Reader::open(&http, NOTES_OF_ADA, &first.last_id).await;
+            again.read().await;
+            assert_eq!(again.last_id, first.last_id);
+        }
+    });
+}
+
+#[test]
+fn a_stream_from_now_keeps_its_place_before_its_first_entry() {
+    on_node(async |_, http| {
+        let from_now = format!("{NOTES_OF_ADA}?from=now");
+        for text in ["first", "second"] {
+            let mut quiet = Reader::open(&http, &from_now, "").await;
+            assert!(quiet.read().await.is_empty());
+            note(&http, text).await;
+            assert_eq!(
+                Reader::open(&http, &from_now, &quiet.last_id).await.read().await,
+                [json!(text).to_string()]
+            );
+        }
+        http.ask(&format!("{NOTES_OF_ADA}?from=then"), "").await.fails(400, "invalid-request");
+
+        http.ask("PUT /workflows/orders/a", r#"{"price": 1}"#).await.is(201, "");
+        pass(1).await;
+        let mut progress = Reader::open(&http, "GET /workflows/orders/a/progress?from=now", "").await;
+        http.ask("POST /workflows/orders/a/cancel", "").await.is(202, "");
+        assert_eq!(progress.read().await, ["end", "{}"]);
+    });
+}
+
+/// An account in a build that reads only notes of one letter.
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Terse {
+    notes: Log<char>,
+}
+
+#[clusterluck::server]
+impl Terse {}
+
+#[test]
+fn an_unreadable_entry_is_reported_once_and_passed() {
+    on_node(async |node, http| {
+        let terse = Http::open(node.http().follow(field!(Server::<Terse>::named("accounts"), notes)));
+        note(&http, "a").await;
+        note(&http, "long").await;
+        let mut reader = Reader::open(&terse, NOTES_OF_ADA, "").await;
+        assert_eq!(reader.read().await, [r#""a""#, "unreadable", r#"{"number":1}"#]);
+        note(&http, "b").await;
+        assert_eq!(Reader::open(&terse, NOTES_OF_ADA, &reader.last_id).await.read().await, [r#""b""#]);
+        assert_eq!(reader.read().await, [r#""b""#]);
     });
 }
