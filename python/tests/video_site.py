@@ -33,9 +33,9 @@ class Site:
         self._cookie_file = cookie_file
         self._stack = stack
         (folder / "tokens.json").write_text(json.dumps(TOKENS))
-        self.mesh = {node: self._reserve() for node in NODES}
-        self.http = {node: self._reserve() for node in NODES}
-        self._probes = {node: self._reserve() for node in NODES}
+        self.mesh = {node: self.reserve() for node in NODES}
+        self.http = {node: self.reserve() for node in NODES}
+        self._probes = {node: self.reserve() for node in NODES}
 
     def start(self, name: str) -> None:
         settings = {"MEET": ",".join(self.mesh.values()), "COOKIE_FILE": str(self._cookie_file)}
@@ -87,7 +87,7 @@ class Site:
         logs = "".join((self.folder / f"{name}.log").read_text() for name in workers)
         return Counter(re.findall(r'(?:encoding|transcribing) run="uploads/(.*?)"', logs))
 
-    def _reserve(self) -> str:
+    def reserve(self) -> str:
         """On Linux a program can listen at a port that stays bound here, so that no other test gets it."""
         holder = self._stack.enter_context(socket.socket())
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -43,14 +43,33 @@ pub(crate) fn wheel(root: &Path) -> Result<Outcome> {
     Ok(Outcome::Passed)
 }
 
-/// Runs schemathesis and a generated client against `examples/video`. An earlier step has installed the package.
+/// Runs schemathesis and generated clients against `examples/video`. An earlier step has installed the package.
 pub(crate) fn openapi(root: &Path) -> Result<Outcome> {
-    if !root.join("target/tools/openapi/bin/schemathesis").exists() {
-        return Ok(Outcome::Skipped("no schemathesis here (`.ci/install --full` installs it)"));
+    if !has_tools(root, "target/tools/openapi/bin/openapi-generator-cli version && go version") {
+        return Ok(Outcome::Skipped(
+            "no schemathesis, openapi-generator or Go here (`.ci/install --full` installs them)",
+        ));
     }
     build(root)?;
-    cargo::run(&mut module(root, "pytest tests/openapi_checks.py"))?;
+    cargo::run(&mut module(root, "pytest --verbose tests/openapi_checks.py"))?;
     Ok(Outcome::Passed)
+}
+
+/// Restarts the nodes of `examples/video` behind nginx, under load and with a browser and httpx-sse as followers.
+pub(crate) fn proxy(root: &Path) -> Result<Outcome> {
+    let tools = "PATH=$PATH:/usr/sbin nginx -v && command -v chromium && target/tools/openapi/bin/python -c 'import httpx_sse'";
+    if !has_tools(root, tools) {
+        return Ok(Outcome::Skipped(
+            "no nginx, Chromium or httpx-sse here (`.ci/install --full` installs them)",
+        ));
+    }
+    build(root)?;
+    cargo::run(&mut module(root, "pytest --verbose --capture=no tests/proxy_checks.py"))?;
+    Ok(Outcome::Passed)
+}
+
+fn has_tools(root: &Path, script: &str) -> bool {
+    cargo::succeeds(Command::new("sh").current_dir(root).args(["-c", script]))
 }
 
 fn missing_tool(root: &Path) -> Option<&'static str> {

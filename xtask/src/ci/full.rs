@@ -20,6 +20,7 @@ pub(super) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
         Step::new("s3", || s3(root)),
         Step::new("wheel", || python::wheel(root)),
         Step::new("openapi", || python::openapi(root)),
+        Step::new("proxy", || python::proxy(root)),
         Step::new("traces", || traces(root)),
         Step::new("benchmarks", || benchmarks(root)),
         Step::new("fuzz", || fuzz_targets(root)),
