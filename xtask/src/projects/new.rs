@@ -31,7 +31,24 @@ pub(super) fn check(root: &Path, program: &Path, home: &Path) -> Result<()> {
     let address = line.strip_prefix("serving http://").and_then(|rest| rest.strip_suffix("/api"));
     replay(&fs::read_to_string(project.join("README.md"))?, address.with_context(|| line.clone())?)?;
     node.signal(testkit::Signal::TERM)?;
-    node.wait()
+    node.wait()?;
+    check_clock_is_rejected(&project)
+}
+
+/// A unit test replays within one real second, so only the lint finds a workflow that reads the wall clock.
+fn check_clock_is_rejected(project: &Path) -> Result<()> {
+    let file = project.join("src/order.rs");
+    let clock = "fn _stamp() -> std::time::SystemTime { std::time::SystemTime::now() }";
+    fs::write(&file, fs::read_to_string(&file)? + clock)?;
+    let mut command = cargo(project);
+    command.env_remove("CARGO_TARGET_DIR").env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    let output = command.args(["build", "--quiet"]).output()?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        !output.status.success() && errors.contains("use `wf.now`"),
+        "the lints accept the wall clock:\n{errors}"
+    );
+    Ok(())
 }
 
 /// Sends the requests of a page to `address`, and fails unless they print what it shows.

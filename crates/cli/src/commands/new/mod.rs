@@ -141,12 +141,13 @@ fn shell_word(text: &str) -> Result<String> {
 }
 
 /// A folder with a `Cargo.toml` would be left out of the published package, and an ignore file would apply to it. So those are renamed.
-const TEMPLATE: [(&str, &str); 9] = [
+const TEMPLATE: [(&str, &str); 10] = [
     (".dockerignore", include_str!("../../../template/dockerignore")),
     (".gitignore", include_str!("../../../template/gitignore")),
     ("Cargo.toml", include_str!("../../../template/Cargo.toml.in")),
     ("Dockerfile", include_str!("../../../template/Dockerfile.in")),
     ("README.md", include_str!("../../../template/README.md.in")),
+    ("clippy.toml", include_str!("../../../template/clippy.toml")),
     ("src/main.rs", include_str!("../../../template/src/main.rs")),
     ("src/order.rs", include_str!("../../../template/src/order.rs")),
     ("src/product.rs", include_str!("../../../template/src/product.rs")),
