@@ -13,6 +13,19 @@ spec:
     - name: mesh
       port: 7022
 ---
+# Send requests here, if your program serves HTTP. Unlike the headless service, it has only the pods that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: app-http
+spec:
+  selector:
+    app: app
+  ports:
+    - name: http
+      port: 80
+      targetPort: http
+---
 # With three replicas, a quorum survives the loss of one node. An eviction waits until all are ready.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -92,14 +105,19 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
             - name: CLUSTERLUCK_COOKIE_FILE
               value: /etc/clusterluck/cookie
             - name: CLUSTERLUCK_LISTEN
               value: 0.0.0.0:7022
+            # While a pod is missing, the short name `app-0.app` would be looked up in the public domain `.app`.
             - name: CLUSTERLUCK_ADVERTISE
-              value: $(CLUSTERLUCK_ID).app:7022
+              value: $(CLUSTERLUCK_ID).app.$(NAMESPACE).svc:7022
             - name: CLUSTERLUCK_MEET
-              value: dns:app:7022
+              value: dns:app.$(NAMESPACE).svc:7022
             - name: CLUSTERLUCK_EXPECT
               value: "3"
             # The node that founds the store at the first start. `App::founder` in your code would override it.
@@ -114,11 +132,16 @@ spec:
               value: 50s
             - name: CLUSTERLUCK_METRICS_LISTEN
               value: 0.0.0.0:9122
+            # A project from `clusterluck new` reads it.
+            - name: HTTP_LISTEN
+              value: 0.0.0.0:8000
           ports:
             - name: mesh
               containerPort: 7022
             - name: metrics
               containerPort: 9122
+            - name: http
+              containerPort: 8000
           resources:
             # See Sizing in the guide. There is no CPU limit: a throttled node misses heartbeats.
             requests:
@@ -137,7 +160,8 @@ spec:
             httpGet:
               path: /ready
               port: metrics
-            periodSeconds: 5
+            # Three failures must fit into a sixth of CLUSTERLUCK_GRACE, for which a stopping node still serves HTTP.
+            periodSeconds: 2
             timeoutSeconds: 5
           livenessProbe:
             httpGet:

@@ -36,10 +36,14 @@ spec:
           imagePullPolicy: IfNotPresent
           command: ["app", "worker"]
           env:
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
             - name: CLUSTERLUCK_COOKIE_FILE
               value: /etc/clusterluck/cookie
             - name: CLUSTERLUCK_MEET
-              value: app-0.app:7022,app-1.app:7022,app-2.app:7022
+              value: app-0.app.$(NAMESPACE).svc:7022,app-1.app.$(NAMESPACE).svc:7022,app-2.app.$(NAMESPACE).svc:7022
           resources:
             # For all its slots. The limit keeps one bad input from taking the memory of a node on the same machine.
             requests:

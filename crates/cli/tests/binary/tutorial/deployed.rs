@@ -78,12 +78,12 @@ async fn compose_runs_a_store_through_a_rolling_deploy() {
 #[tokio::test]
 async fn the_manifest_runs_a_store_that_passes_its_probes() {
     let image = read("docs/deploy/app/Dockerfile");
-    let file = read("docs/deploy/app/kubernetes.yaml");
+    let file = read("docs/deploy/app/kubernetes.yaml").replace("$(NAMESPACE)", "default");
     let object = |kind| file.split("---\n").find(|text| values(text, "kind: ") == [kind]).unwrap();
     let name = |kind| values(object(kind), "name: ")[0];
     let service = name("Service");
     assert_eq!(values(&file, "serviceName: "), [service]);
-    assert_eq!(values(&file, "fieldPath: "), ["metadata.name"]);
+    assert_eq!(values(&file, "fieldPath: "), ["metadata.name", "metadata.namespace"]);
     assert_eq!(values(&file, "claimName: "), [name("PersistentVolumeClaim")]);
     let mounted = section(&file, "          volumeMounts:");
     let claims_of_pod = section(&file, "  volumeClaimTemplates:");
@@ -98,7 +98,7 @@ async fn the_manifest_runs_a_store_that_passes_its_probes() {
             let owner = if values(&claims_of_pod, "name: ").contains(&volume) { &pod } else { "shared" };
             mounts.push((path.to_owned(), format!("{volume}-{owner}")));
         }
-        platform.add(&format!("{pod}.{service}"), set, mounts);
+        platform.add(&format!("{pod}.{service}.default.svc"), set, mounts);
     }
     let _nodes = platform.found_store().await;
     for machine in &platform.machines {
@@ -109,6 +109,23 @@ async fn the_manifest_runs_a_store_that_passes_its_probes() {
             })
             .await;
         }
+    }
+}
+
+#[test]
+fn the_manifests_send_requests_only_to_ready_pods_and_use_no_public_name() {
+    let nodes = read("docs/deploy/app/kubernetes.yaml");
+    let service = nodes.split("---\n").find(|text| text.contains("targetPort: http")).unwrap();
+    assert!(!service.contains("publishNotReadyAddresses"));
+    let of_node = variables(&nodes);
+    let of_worker = variables(&read("docs/deploy/app/workers.yaml"));
+    for addresses in
+        [&of_node["CLUSTERLUCK_ADVERTISE"], &of_node["CLUSTERLUCK_MEET"], &of_worker["CLUSTERLUCK_MEET"]]
+    {
+        assert!(
+            addresses.split(',').all(|address| address.ends_with("app.$(NAMESPACE).svc:7022")),
+            "{addresses}"
+        );
     }
 }
 
