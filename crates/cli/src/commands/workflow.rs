@@ -33,7 +33,7 @@ use crate::values::unmarked;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Workflow {
-    /// List runs, the most urgent first
+    /// List runs. Without a filter, the most urgent come first
     List {
         /// Only this kind of workflows
         kind: Option<String>,

@@ -295,7 +295,10 @@ impl Operator<'_> {
         browser.shows(&["failed 8", "completed 8"]).await;
         browser.run("window.confirm = question => window.asked = question").await;
         browser.submit("[name=prefix]", "cora/").await;
-        assert!(!browser.shows(&["Runs that match", "cora/1"]).await.contains("acme/0"));
+        let text = browser.shows(&["Runs that match", "cora/1"]).await;
+        assert!(!text.contains("acme/0"));
+        // The batch and its child.
+        assert!(text.contains("failed 2") && !text.contains("completed 8"), "{text}");
         browser.click("cora/1").await;
         let child = self.data("workflow show batches cora/1").await["entries"][0]["child"].clone();
         browser.click(child.as_str().unwrap()).await;

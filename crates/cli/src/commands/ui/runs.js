@@ -2,10 +2,18 @@
 
 const CONDITIONS = ["status", "label", "prefix", "since", "until"];
 
+// Each count belongs to the list behind its link. The index knows no prefix, so a page of the matching runs is counted then.
+async function countRuns({ kind = "", prefix = "", since = "", until = "" }) {
+  if (!prefix && !since && !until) return read("workflows/counts", { kind });
+  const { runs, next } = await read("workflows", { kind, prefix, since, until, limit: 256 }), counts = {};
+  for (const { status } of runs) counts[status] = (counts[status] ?? 0) + 1;
+  return { counts, isPartial: Boolean(next) };
+}
+
 async function runsView(query) {
   // A node of release 0.1.3 cannot count.
-  const counting = read("workflows/counts", { kind: query.kind ?? "" }).catch(() => ({ counts: {} }));
-  const { runs, next, kinds, now: at } = await read("workflows", query), { counts, max } = await counting, chosen = $("flow").value;
+  const counting = countRuns(query).catch(() => ({ counts: {} }));
+  const { runs, next, kinds, now: at } = await read("workflows", query), { counts, max, isPartial } = await counting, chosen = $("flow").value;
   if (`${kinds}` !== `${[...$("flow").options].map(option => option.value)}`) {
     $("flow").replaceChildren(...kinds.map(value => make("option", { value, selected: value === (query.kind ?? chosen) }, value)));
   }
@@ -13,7 +21,7 @@ async function runsView(query) {
     { ariaCurrent: value === (query[name] ?? "") ? "true" : null });
   const choices = (name, ...items) => make("nav", { className: "choices" }, faint(name), choice(name, ""), ...items);
   const status = name => make("div", {}, choice("status", name, { label: "" }),
-    counts[name] ? make("small", { className: STATUSES[name] }, ` ${whole(counts[name])}${counts[name] === max ? "+" : ""}`) : "");
+    counts[name] ? make("small", { className: STATUSES[name] }, ` ${whole(counts[name])}${isPartial || counts[name] === max ? "+" : ""}`) : "");
   const rows = runs.map(({ kind, key, status, started, label, why }) => row(cell(badge(status)), cell(kind), cell(runLink(kind, key), "name"),
     cell(started ? span(Math.max(0, Date.parse(at) - Date.parse(started))) : "", "n"),
     cell(label ? link("workflows", { kind, label }, label) : "", "name"), cell(why.slice(0, 300), `text why ${/bad|note/.test(STATUSES[status]) ? "" : "faint"}`)));

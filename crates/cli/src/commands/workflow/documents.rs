@@ -18,7 +18,7 @@ type Embed = fn(String) -> Json;
 document! {
     /// workflow list
     struct Runs(page: &RunPage, embed: Embed) {
-        /// The most urgent first. They have no `result`, and at most four of their pending operations.
+        /// Without a filter, the most urgent come first. They have no `result`, and at most four of their pending operations.
         runs: Vec<Run> = each(&page.runs, |run| Run::new(run, page.now_ms, embed)),
         /// The value of --after for the next page; null at the end.
         next: Option<String>,
