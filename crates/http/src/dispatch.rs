@@ -52,7 +52,7 @@ impl Dispatcher {
         router.with_state(Arc::new(Self { api, authorize, streams, bodies: Bodies::new() }))
     }
 
-    async fn answer(&self, head: Parts, body: &mut Body) -> Answer {
+    async fn answer(&self, mut head: Parts, body: &mut Body) -> Answer {
         let (path, mut key) = Path::parse(&head.uri)?;
         let endpoints = self.api.endpoints.get(&path).ok_or_else(Problem::no_route)?;
         // axum removes the body of the answer.
@@ -65,7 +65,10 @@ impl Dispatcher {
         }
         let target = Target { action: endpoint.action, kind: path.kind(), key: &key, name: endpoint.name() };
         (self.authorize)(&head, &target).check(target.action)?;
-        let (body, _counted) = self.bodies.read(&head, body).await?;
+        let (body, _counted) = match endpoint.takes_report {
+            true => Box::pin(self.bodies.read_report(&mut head, body)).await?,
+            false => self.bodies.read(&head, body).await?,
+        };
         let int64 = Int64::requested(&head.uri)?.unwrap_or(self.api.int64);
         let mut request = Request {
             head,

@@ -24,6 +24,8 @@ pub(crate) struct Endpoint {
     pub(crate) method: Method,
     pub(crate) path: Path,
     pub(crate) action: Action,
+    /// Its body has the result of a task, which is read by [`Bodies::read_report`](crate::request::Bodies::read_report).
+    pub(crate) takes_report: bool,
     pub(crate) describe: Box<Describe>,
     /// From the OpenAPI document, once all endpoints are listed.
     pub(crate) shapes: Arc<Shapes>,
@@ -50,6 +52,7 @@ impl Endpoint {
             method,
             path: Path::of(path),
             action,
+            takes_report: false,
             describe: Box::new(describe),
             shapes: Arc::default(),
             serve: Box::new(move |request| Box::pin(serve(request))),

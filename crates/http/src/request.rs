@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, HttpBody};
+use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Query;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::request::Parts;
@@ -92,51 +92,113 @@ impl Bodies {
         if matches!(head.method, Method::GET | Method::HEAD) {
             return Ok((String::new(), None));
         }
-        if !is_json(&head.headers) {
-            return Err(Problem::new(
-                Cause::WrongContentType,
-                "expected `Content-Type: application/json`, without compression",
-            ));
-        }
-        let too_slow =
-            |_| Problem::new(Cause::TooSlow, format!("the body has not arrived within {BODY_WITHIN:?}"));
-        let (bytes, counted) =
-            tokio::time::timeout(BODY_WITHIN, self.collect(body)).await.map_err(too_slow)??;
+        check_is_json(&head.headers)?;
+        let (bytes, counted) = within(BODY_WITHIN, self.collect(body)).await?;
         Ok((well_formed(&bytes)?.to_owned(), Some(counted)))
     }
 
-    async fn collect(&self, body: &mut Body) -> Result<(Vec<u8>, SemaphorePermit<'_>), Problem> {
-        let too_large =
-            || Problem::new(Cause::TooLarge, format!("the body is over the limit of {BYTES_MAX} bytes"));
-        let count = |bytes: usize| {
-            self.0
-                .try_acquire_many(bytes as u32)
-                .map_err(|_| Problem::new(Cause::Overloaded, "too many large requests are open"))
+    /// Like [`read`](Self::read), with the limits for the result of a task.
+    ///
+    /// Its run must learn of a body that can never be accepted. So it returns the beginning and the end of such a body, and adds the [`Problem`] to the extensions.
+    pub(crate) async fn read_report(
+        &self,
+        head: &mut Parts,
+        body: &mut Body,
+    ) -> Result<(String, Option<SemaphorePermit<'_>>), Problem> {
+        check_is_json(&head.headers)?;
+        let mut bytes = Vec::new();
+        let mut counted = self.count(0)?;
+        let mut is_too_large = body.size_hint().lower() > REPORT_BYTES_MAX as u64;
+        let collect = async {
+            while let Some(data) = next_data(body).await? {
+                bytes.extend_from_slice(&data);
+                is_too_large |= bytes.len() > REPORT_BYTES_MAX;
+                if is_too_large {
+                    keep_ends(&mut bytes);
+                } else {
+                    counted.merge(self.count(data.len())?);
+                }
+            }
+            Ok(())
         };
+        let collected = within(REPORT_WITHIN, collect).await;
+        let checked = if is_too_large {
+            Err(too_large(REPORT_BYTES_MAX))
+        } else {
+            collected.map(|()| well_formed(&bytes))?
+        };
+        let text = match checked {
+            Ok(text) => text.to_owned(),
+            Err(problem) => {
+                head.extensions.insert(Arc::new(problem));
+                keep_ends(&mut bytes);
+                String::from_utf8_lossy(&bytes).into_owned()
+            }
+        };
+        Ok((text, Some(counted)))
+    }
+
+    async fn collect(&self, body: &mut Body) -> Result<(Vec<u8>, SemaphorePermit<'_>), Problem> {
         if body.size_hint().lower() > BYTES_MAX as u64 {
-            return Err(too_large());
+            return Err(too_large(BYTES_MAX));
         }
         let mut bytes = Vec::new();
-        let mut counted = count(0)?;
-        while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|_| Problem::new(Cause::InvalidRequest, "the body is incomplete"))?;
-            let Some(data) = frame.data_ref() else { continue };
+        let mut counted = self.count(0)?;
+        while let Some(data) = next_data(body).await? {
             if bytes.len() + data.len() > BYTES_MAX {
-                return Err(too_large());
+                return Err(too_large(BYTES_MAX));
             }
-            counted.merge(count(data.len())?);
-            bytes.extend_from_slice(data);
+            counted.merge(self.count(data.len())?);
+            bytes.extend_from_slice(&data);
         }
-        // A chunked body never reports that it has ended.
-        *body = Body::empty();
         Ok((bytes, counted))
+    }
+
+    fn count(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Problem> {
+        self.0
+            .try_acquire_many(bytes as u32)
+            .map_err(|_| Problem::new(Cause::Overloaded, "too many large requests are open"))
     }
 }
 
-fn is_json(headers: &HeaderMap) -> bool {
+async fn next_data(body: &mut Body) -> Result<Option<Bytes>, Problem> {
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|_| Problem::new(Cause::InvalidRequest, "the body is incomplete"))?;
+        if let Ok(data) = frame.into_data() {
+            return Ok(Some(data));
+        }
+    }
+    // A chunked body never reports that it has ended.
+    *body = Body::empty();
+    Ok(None)
+}
+
+async fn within<T>(limit: Duration, read: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
+    let too_slow = |_| Problem::new(Cause::TooSlow, format!("the body has not arrived within {limit:?}"));
+    tokio::time::timeout(limit, read).await.map_err(too_slow)?
+}
+
+fn too_large(limit: usize) -> Problem {
+    Problem::new(Cause::TooLarge, format!("the body is over the limit of {limit} bytes"))
+}
+
+fn keep_ends(bytes: &mut Vec<u8>) {
+    if bytes.len() > 2 * END_BYTES {
+        bytes.drain(END_BYTES..bytes.len() - END_BYTES);
+    }
+}
+
+fn check_is_json(headers: &HeaderMap) -> Result<(), Problem> {
     let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
-    media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/json"))
-        && headers.get(CONTENT_ENCODING).is_none_or(|encoding| encoding == "identity")
+    let is_json = media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/json"))
+        && headers.get(CONTENT_ENCODING).is_none_or(|encoding| encoding == "identity");
+    match is_json {
+        true => Ok(()),
+        false => Err(Problem::new(
+            Cause::WrongContentType,
+            "expected `Content-Type: application/json`, without compression",
+        )),
+    }
 }
 
 /// The store reads trailing space as options, so none is left.
@@ -179,7 +241,12 @@ fn depth(json: &str) -> usize {
 
 /// No turn can store more.
 const BYTES_MAX: usize = 1 << 20;
+/// 16 MiB as a list of numbers, with a space after each comma.
+const REPORT_BYTES_MAX: usize = 81 << 20;
+/// Room for a token.
+const END_BYTES: usize = 4 << 10;
 const ALL_BYTES_MAX: usize = 128 << 20;
 /// Half of what the store reads, so that a value still fits into a state.
 const DEPTH_MAX: usize = 64;
 const BODY_WITHIN: Duration = Duration::from_secs(10);
+const REPORT_WITHIN: Duration = Duration::from_secs(50);

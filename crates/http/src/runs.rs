@@ -18,7 +18,6 @@ use workflow::{Command, Error, Payload, Progress, Run, Status, Updates, Workflow
 use crate::api::{Action, Api};
 use crate::endpoint::{Answer, Endpoint, Path};
 use crate::events::{self, Item, Source, Start};
-use crate::int64::{self, Shapes};
 use crate::openapi::Operation;
 use crate::problem::{self, Cause, Executed, Problem, to_json};
 use crate::request::Request;
@@ -136,11 +135,6 @@ impl Api {
             serve(runs.key(&request.key), request)
         }));
     }
-}
-
-/// Like [`exact_value`], for a part of a body. Its 64-bit integers may be strings.
-pub(crate) fn checked<T: Serialize + DeserializeOwned>(text: &str) -> Result<Value, Problem> {
-    int64::read(text, &Shapes::default(), &exact_value::<T>)
 }
 
 /// Fails unless the JSON is a `T` with all its fields and digits.

@@ -1,15 +1,18 @@
 //! What the code of a task gets.
 
 use std::fmt;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use durable::names::Name;
 use netkernel::host::watch;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 use workflow::__worker::{Activity, Assignment, Emitter, Link, Offer, timed_out, withdrawn};
 use workflow::{Failure, KIND_PREFIX, Payload};
+
+use crate::process::{Child, Children};
 
 /// One attempt of a task. Clones share it.
 #[derive(Clone)]
@@ -20,9 +23,10 @@ struct Shared {
     offer: Offer,
     assignment: Assignment,
     idempotency_key: String,
-    activity: Activity,
+    activity: Arc<Activity>,
+    children: Children,
     progress: Emitter,
-    stop: watch::Sender<Option<(Stop, Instant)>>,
+    stop: watch::Sender<Option<Stop>>,
 }
 
 /// Why an attempt must stop.
@@ -44,7 +48,8 @@ impl Attempt {
             offer,
             assignment,
             idempotency_key,
-            activity: Activity::default(),
+            activity: Arc::default(),
+            children: Children::default(),
             progress,
             stop: watch::Sender::new(None),
         }))
@@ -87,6 +92,51 @@ impl Attempt {
         self.0.assignment.timeout
     }
 
+    /// The handle of one of the app's constants, as in a handler.
+    ///
+    /// Its calls are repeated with the task, so give those that write an idempotency key that derives from [this one](Self::idempotency_key).
+    #[must_use]
+    pub fn get<N: Name>(&self, name: N) -> N::Handle {
+        self.store().get(name)
+    }
+
+    /// The store of its worker, as for a transaction.
+    #[must_use]
+    pub fn store(&self) -> &durable::Caller {
+        self.0.link.store()
+    }
+
+    /// The last value of [progress](Self::emit) that the run has stored from an earlier attempt. That attempt may have got further.
+    ///
+    /// # Errors
+    ///
+    /// The value is no `T`.
+    pub fn checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, Failure> {
+        self.0.link.decode_checkpoint(&self.0.assignment)
+    }
+
+    /// Starts a process that is killed when this attempt must stop or has returned. The attempt ends only after its exit.
+    ///
+    /// On Linux and macOS it gets a process group, so its own children end with it. If the worker itself is killed, only a supervisor such as systemd or a container ends them.
+    ///
+    /// ```
+    /// use std::process::Command;
+    ///
+    /// use worker::{Attempt, Failure};
+    ///
+    /// async fn encode(file: String, attempt: Attempt) -> Result<(), Failure> {
+    ///     let status = attempt.spawn(Command::new("ffmpeg").args(["-nostdin", "-i", &file, "out.webm"]))?.wait().await?;
+    ///     if status.success() { Ok(()) } else { Err(Failure::new(status)) }
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// That of [`check`](Self::check), or the program cannot be started.
+    pub fn spawn(&self, command: &mut Command) -> Result<Child, Failure> {
+        self.0.children.spawn(command, &self.0.activity)
+    }
+
     /// A blocking task calls it often, and returns its failure. Nothing else can end a thread.
     ///
     /// # Errors
@@ -104,8 +154,7 @@ impl Attempt {
 
     /// Appends a value to the run's [progress](workflow::Run::progress). It is stored before the task's result.
     ///
-    /// It waits only while 64 values are on their way. In an outage of the nodes that time does not count towards the timeout.
-    /// The values of an attempt that counts as lost are discarded, even if its result is still taken.
+    /// Waiting values are stored together. It waits only while 1,024 values or 8 MiB do, and that time does not count towards the timeout.
     ///
     /// # Errors
     ///
@@ -143,16 +192,24 @@ impl Attempt {
             Stop::Withdrawn => withdrawn(),
             Stop::Shutdown => Failure::new("its worker is stopping"),
         });
-        self.0.stop.send_modify(|stop| _ = stop.get_or_insert((reason, Instant::now())));
+        self.0.children.kill();
+        self.0.stop.send_modify(|stop| _ = stop.get_or_insert(reason));
     }
 
-    /// Why it must stop, and since when.
-    pub(crate) fn stop_request(&self) -> Option<(Stop, Instant)> {
+    /// Why it must stop.
+    pub(crate) fn stop_request(&self) -> Option<Stop> {
         *self.0.stop.borrow()
     }
 
-    pub(crate) fn has_full_buffer(&self) -> bool {
-        self.0.progress.is_full()
+    /// For how long its code has waited for its progress to be stored.
+    pub(crate) fn time_waited(&self) -> Duration {
+        self.0.progress.time_waited()
+    }
+
+    /// Ends its processes, and waits for its threads. A thread may be waiting for a process.
+    pub(crate) async fn rest(&self) {
+        self.0.children.end().await;
+        self.0.activity.rest().await;
     }
 
     pub(crate) fn assignment(&self) -> &Assignment {

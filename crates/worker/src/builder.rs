@@ -55,6 +55,8 @@ impl Worker {
     }
 
     /// Runs a kind of tasks with an `async fn(I, Attempt) -> Result<O, Failure>`. A timeout or a cancellation drops it at its `await`.
+    ///
+    /// That ends neither a thread nor a process. The attempt waits for the threads of [`host::blocking`], and kills the processes of [`Attempt::spawn`].
     pub fn task<I, O, F>(
         self,
         task: Task<I, O>,
@@ -109,7 +111,9 @@ impl Worker {
         self
     }
 
-    /// What operators see, cut at 64 bytes. By default it is the variable `HOSTNAME`, or the id of its node or client, with the id of its process.
+    /// What operators see, cut at 64 bytes. By default it is `host:pid`, with the variable `HOSTNAME` or the name of the host.
+    ///
+    /// Workers count as one machine if their names differ only in a number after the last `:`.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -185,7 +189,10 @@ fn default_name(store: &Caller) -> String {
     if host::has_simulated_clock() {
         return node;
     }
-    format!("{}:{}", std::env::var("HOSTNAME").unwrap_or(node), std::process::id())
+    let host = std::env::var("HOSTNAME")
+        .or_else(|_| std::fs::read_to_string("/proc/sys/kernel/hostname"))
+        .unwrap_or(node);
+    format!("{}:{}", host.trim(), std::process::id())
 }
 
 impl fmt::Debug for Worker {

@@ -11,7 +11,7 @@ use netkernel::host::LogSpan;
 use netkernel::{BoxFuture, host};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use workflow::__worker::{on_thread, text_of};
+use workflow::__worker::{FailureLog, on_thread, text_of};
 use workflow::{Failure, Payload};
 
 use crate::attempt::Attempt;
@@ -23,6 +23,7 @@ pub(crate) struct Code {
     function: Arc<dyn Fn(Attempt) -> BoxFuture<'static, Outcome> + Send + Sync>,
     /// Its future only waits for code that runs elsewhere. Dropping it would stop nothing.
     pub(crate) stops_itself: bool,
+    failures: Arc<FailureLog>,
 }
 
 impl Code {
@@ -39,7 +40,7 @@ impl Code {
             let running = attempt.input().map(|input| function(input, attempt.clone()));
             Box::pin(async move { attempt.encode(&running?.await?) })
         };
-        Self { function: Arc::new(function), stops_itself }
+        Self { function: Arc::new(function), stops_itself, failures: Arc::default() }
     }
 
     pub(crate) fn of_blocking<I, O>(
@@ -54,25 +55,20 @@ impl Code {
             let function = Arc::clone(&function);
             Box::pin(on_thread(move || attempt.encode(&function(attempt.input()?, &attempt)?)))
         };
-        Self { function: Arc::new(function), stops_itself: true }
+        Self { function: Arc::new(function), stops_itself: true, failures: Arc::default() }
     }
 
     /// Returns when none of the attempt's code runs any more.
     pub(crate) async fn run(&self, attempt: &Attempt) -> Outcome {
+        let (kind, key) = attempt.run().split_once('/').unwrap_or_default();
         let running = async {
             let outcome = self.contain_panic(attempt).await;
-            attempt.activity().rest().await;
+            attempt.rest().await;
             outcome.inspect_err(|failure| {
                 trace::fail_current("failed", failure.message());
-                tracing::warn!(
-                    run = attempt.run(),
-                    operation = attempt.operation(),
-                    error = failure.message(),
-                    "an attempt of a task has no result"
-                );
+                self.failures.write((kind, key), attempt.operation(), attempt.number(), None, failure);
             })
         };
-        let (kind, key) = attempt.run().split_once('/').unwrap_or_default();
         let log = LogSpan::step(kind, key, attempt.operation(), attempt.number());
         let parent = trace::decode(&attempt.assignment().trace);
         trace::logged_span(log, parent, "workflow task", attempt.operation(), running).await

@@ -2,15 +2,16 @@
 
 use std::future::pending as forever;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use netkernel::host;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use workflow::__worker::{
-    Assignment, Demand, Emitted, Emitter, Link, Offer, POLL_PERIOD, Permission, STOPS_WITHIN, Seat, Update,
-    locked,
+    Assignment, Demand, Emitted, Emitter, Link, Offer, POLL_PERIOD, Permission, STOPS_WITHIN, Seat, Stage,
+    Update,
 };
 use workflow::Error;
 
@@ -29,27 +30,7 @@ pub(crate) struct Job<'a> {
 pub(crate) struct Status {
     /// The queue has recalled the ticket, no longer counts it for this worker, or has a better place for its trial.
     pub(crate) doubted: Notify,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    stage: Stage,
-    /// How many polls have succeeded during this stage.
-    polls: u32,
-    has_begun: bool,
-    is_superseded: bool,
-    /// When it began to store its latest value of progress.
-    storing_since: Option<Instant>,
-}
-
-#[derive(Default)]
-enum Stage {
-    #[default]
-    Asking,
-    AwaitingTrial,
-    Running(Attempt),
-    Reporting,
+    pub(crate) has_begun: AtomicBool,
 }
 
 /// The thread of a blocking task outlives a worker that is dropped.
@@ -64,29 +45,37 @@ impl Job<'_> {
             Some(assignment) => self.attempt(assignment, seat.as_mut()).await,
             None => None,
         };
-        self.status.enter(Stage::Reporting);
+        self.enter(Stage::Reporting);
         self.persist(|| self.link().finish(&self.offer, outcome.as_ref())).await;
     }
 
     async fn begin(&self, seat: &mut Option<Seat>) -> Option<Assignment> {
         let claim = self.link().claim();
-        while self.poller.is_working() {
-            self.status.enter(Stage::Asking);
-            let suspicion = match self.persist(|| self.link().begin(&self.offer, claim, seat.as_ref())).await
-            {
-                Permission::Granted(assignment) => return Some(assignment),
-                Permission::Suspected(suspicion) => suspicion,
-                Permission::Refused => break,
-            };
-            self.status.enter(Stage::AwaitingTrial);
-            host::select! {
-                biased;
-                () = self.poller.reached(Phase::Draining) => break,
-                () = self.status.doubted.notified() => break,
-                taken = Seat::take(self.link().store().system(), suspicion) => *seat = Some(taken),
+        loop {
+            self.unless_returned(self.poller.enter_with_room(&self.offer, Stage::Asking)).await?;
+            match self.persist(|| self.link().begin(&self.offer, claim, seat.as_ref())).await {
+                Permission::Granted(assignment) => {
+                    return self.persist(|| self.link().complete(&self.offer, &assignment)).await;
+                }
+                Permission::Suspected(suspicion) => {
+                    self.enter(Stage::Waiting);
+                    *seat = Some(
+                        self.unless_returned(Seat::take(self.link().store().system(), suspicion)).await?,
+                    );
+                }
+                Permission::Refused => return None,
             }
         }
-        None
+    }
+
+    /// `None` if the ticket should go back to the queue instead.
+    async fn unless_returned<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
+        host::select! {
+            biased;
+            () = self.poller.reached(Phase::Draining) => None,
+            () = self.status.doubted.notified() => None,
+            done = wait => Some(done),
+        }
     }
 
     /// `None` if it was stopped through no fault of its own.
@@ -103,13 +92,13 @@ impl Job<'_> {
             progress,
         );
         let _stop = StopOnDrop(attempt);
-        self.status.enter(Stage::Running(attempt.clone()));
+        self.status.has_begun.store(true, Ordering::Relaxed);
         let (running, ended) = oneshot::channel::<()>();
         let code = async {
             let outcome = self.run_code(attempt).await;
-            self.status.enter(Stage::Reporting);
+            self.enter(Stage::Reporting);
             drop(running);
-            let is_stopped = attempt.stop_request().is_some_and(|(reason, _)| reason != Stop::Timeout);
+            let is_stopped = attempt.stop_request().is_some_and(|reason| reason != Stop::Timeout);
             (outcome.is_ok() || !is_stopped).then_some((assignment, outcome))
         };
         let work = async { tokio::join!(code, self.store_progress(attempt, emitted, ended)).0 };
@@ -124,12 +113,13 @@ impl Job<'_> {
     }
 
     async fn run_code(&self, attempt: &Attempt) -> Outcome {
-        let Poller { kind, slots, tasks, isolated, .. } = self.poller;
-        let _slot = host::select! {
+        let Poller { kind, tasks, isolated, .. } = self.poller;
+        // A ticket that has stalled has given its slot away.
+        host::select! {
             biased;
             failure = attempt.stopped() => return Err(failure),
-            slot = slots.acquire() => slot,
-        };
+            () = self.poller.enter_with_room(&self.offer, Stage::Running) => {}
+        }
         let (sender, outcome) = oneshot::channel();
         let code = kind.code.clone();
         let shared = attempt.clone();
@@ -140,27 +130,33 @@ impl Job<'_> {
             let Ok(outcome) = outcome.await else { return forever().await };
             outcome
         });
+        let limits =
+            async { tokio::join!(time_out(attempt), self.report_overdue(attempt), self.abandon(attempt)) };
         host::select! {
             biased;
-            outcome = &mut outcome => return outcome,
-            () = self.time_out(attempt) => attempt.stop(Stop::Timeout),
+            outcome = &mut outcome => outcome,
+            _ = limits => outcome.await,
         }
-        outcome.await
     }
 
-    /// Its time does not run while its progress waits for the nodes. Otherwise an outage would repeat each task that reports some.
-    async fn time_out(&self, attempt: &Attempt) {
-        let mut left = attempt.timeout();
-        while !left.is_zero() {
-            let began = Instant::now();
-            tokio::time::sleep(left.min(POLL_PERIOD)).await;
-            let storing_since = locked(&self.status.state).storing_since;
-            let is_suspended = attempt.has_full_buffer()
-                && storing_since.is_some_and(|since| since.elapsed() >= POLL_PERIOD);
-            if !is_suspended {
-                left = left.saturating_sub(began.elapsed());
-            }
-        }
+    async fn report_overdue(&self, attempt: &Attempt) {
+        attempt.stopped().await;
+        tokio::time::sleep(STOPS_WITHIN).await;
+        self.enter(Stage::Overdue);
+        tracing::warn!(
+            run = attempt.run(),
+            operation = attempt.operation(),
+            "a task does not stop, and keeps its slot: have it call `check`, or restart the worker"
+        );
+    }
+
+    async fn abandon(&self, attempt: &Attempt) {
+        let Some(grace) = attempt.assignment().details.and_then(|details| details.abandon_after) else {
+            return;
+        };
+        own_time(attempt, attempt.timeout().saturating_add(grace)).await;
+        self.enter(Stage::Overdue);
+        self.persist(|| self.link().abandon(&self.offer)).await;
     }
 
     /// Returns when the code has `ended`, and all its values are stored.
@@ -170,16 +166,16 @@ impl Job<'_> {
         mut emitted: Emitted,
         mut ended: oneshot::Receiver<()>,
     ) {
-        let mut number = attempt.assignment().first_value;
+        let mut number = 0;
         loop {
             host::select! {
                 biased;
                 _ = &mut ended, if !ended.is_terminated() => emitted.close(),
-                value = emitted.next() => {
-                    let Some(value) = value else { return };
-                    locked(&self.status.state).storing_since = Some(Instant::now());
-                    self.update(attempt, Update::Value(number, value)).await;
-                    number += 1;
+                values = emitted.next() => {
+                    let Some(values) = values else { return };
+                    let store = || self.link().store_progress(&self.offer, attempt.assignment(), number, &values);
+                    obey(self.persist(store).await, attempt);
+                    number += values.len() as u64;
                 }
             }
         }
@@ -208,10 +204,9 @@ impl Job<'_> {
         self.update(attempt, Update::Excused).await;
     }
 
-    /// Names code that blocks or does not stop, until the worker interrupts it.
+    /// Names code that blocks, until the worker interrupts it.
     async fn watch(&self, attempt: &Attempt) {
         let (run, operation) = (attempt.run(), attempt.operation());
-        let mut is_reported = false;
         while tokio::time::timeout(POLL_PERIOD, self.poller.reached(Phase::Interrupted)).await.is_err() {
             if attempt.activity().is_newly_blocking() {
                 tracing::warn!(
@@ -220,23 +215,15 @@ impl Job<'_> {
                     "an async task blocks its thread, which delays other tasks: use `Worker::blocking`"
                 );
             }
-            if self.status.is_overdue() && !std::mem::replace(&mut is_reported, true) {
-                tracing::warn!(
-                    run,
-                    operation,
-                    "a task does not stop, and holds up its run: have it call `check`, or restart the worker"
-                );
-            }
         }
         attempt.stop(Stop::Shutdown);
     }
 
     async fn update(&self, attempt: &Attempt, update: Update) {
-        match self.persist(|| self.link().update(&self.offer, attempt.assignment(), update.clone())).await {
-            Demand::Current => {}
-            Demand::Superseded => locked(&self.status.state).is_superseded = true,
-            Demand::Withdrawn => attempt.stop(Stop::Withdrawn),
-        }
+        obey(
+            self.persist(|| self.link().update(&self.offer, attempt.assignment(), update.clone())).await,
+            attempt,
+        );
     }
 
     /// Repeats a call of the run until it is answered.
@@ -248,7 +235,7 @@ impl Job<'_> {
                 Ok(reply) => return reply,
                 Err(error) => error,
             };
-            if self.status.is_stalled() && !std::mem::replace(&mut is_reported, true) {
+            if self.poller.is_stalled(&self.offer) && !std::mem::replace(&mut is_reported, true) {
                 tracing::warn!(
                     run = self.offer.run(),
                     error = error.to_string(),
@@ -260,51 +247,36 @@ impl Job<'_> {
         }
     }
 
+    fn enter(&self, stage: Stage) {
+        self.poller.enter(&self.offer, stage);
+    }
+
     fn link(&self) -> &Link {
         &self.poller.kind.link
     }
 }
 
-impl Status {
-    pub(crate) fn count_poll(&self) {
-        let state = &mut *locked(&self.state);
-        state.polls = state.polls.saturating_add(1);
+fn obey(demand: Demand, attempt: &Attempt) {
+    if demand == Demand::Withdrawn {
+        attempt.stop(Stop::Withdrawn);
     }
+}
 
-    pub(crate) fn has_begun(&self) -> bool {
-        locked(&self.state).has_begun
-    }
+async fn time_out(attempt: &Attempt) {
+    own_time(attempt, attempt.timeout()).await;
+    attempt.stop(Stop::Timeout);
+}
 
-    /// Whether its run does not answer, although the queue does. It has a ticket, and needs no slot.
-    pub(crate) fn is_stalled(&self) -> bool {
-        let state = locked(&self.state);
-        matches!(state.stage, Stage::Asking | Stage::Reporting)
-            && state.polls >= STALLED_AFTER
-            && !state.is_superseded
-    }
-
-    /// Whether it has a slot, although the queue has taken its ticket.
-    pub(crate) fn is_superseded(&self) -> bool {
-        let state = locked(&self.state);
-        matches!(state.stage, Stage::Running(_)) && state.is_superseded
-    }
-
-    /// Whether it waits behind the trial of another task.
-    pub(crate) fn awaits_trial(&self) -> bool {
-        let state = locked(&self.state);
-        matches!(state.stage, Stage::AwaitingTrial) && state.polls >= SEATED_WITHIN
-    }
-
-    pub(crate) fn is_overdue(&self) -> bool {
-        let Stage::Running(attempt) = &locked(&self.state).stage else { return false };
-        attempt.stop_request().is_some_and(|(_, since)| since.elapsed() >= STOPS_WITHIN)
-    }
-
-    fn enter(&self, stage: Stage) {
-        let state = &mut *locked(&self.state);
-        state.has_begun |= matches!(stage, Stage::Running(_));
-        state.stage = stage;
-        state.polls = 0;
+/// Waits until an attempt that begins now has had this much time, without that in which its progress has waited for the nodes.
+async fn own_time(attempt: &Attempt, limit: Duration) {
+    let began = Instant::now();
+    tokio::time::sleep(limit).await;
+    loop {
+        let left = limit.saturating_sub(began.elapsed().saturating_sub(attempt.time_waited()));
+        if left.is_zero() {
+            return;
+        }
+        tokio::time::sleep(left.max(RETRY_PAUSE_MIN)).await;
     }
 }
 
@@ -315,7 +287,3 @@ impl Drop for StopOnDrop<'_> {
 }
 
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
-/// In polls. An election is over long before.
-const STALLED_AFTER: u32 = 5;
-/// In polls. The first in the line has begun by then.
-const SEATED_WITHIN: u32 = 2;

@@ -30,7 +30,7 @@
 //!
 //! # Module map
 //!
-//! - [`Worker`] has the code of the tasks, [`Running`] drains them, and each gets an [`Attempt`].
+//! - [`Worker`] has the code of the tasks, [`Running`] drains them, and each gets an [`Attempt`], which can start a [`Child`].
 //! - `poller` keeps the tickets of one kind, `job` takes one from its offer to its outcome, and `code` runs the user's function.
 //! - [`design`] has the protocol.
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -40,10 +40,12 @@ mod builder;
 mod code;
 mod job;
 mod poller;
+mod process;
 mod running;
 
 pub use attempt::Attempt;
 pub use builder::{StartError, Worker};
+pub use process::Child;
 pub use running::{Running, Unfinished};
 pub use workflow::Failure;
 pub use workflow::names::Task;

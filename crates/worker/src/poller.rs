@@ -1,13 +1,12 @@
 //! A worker's tickets of one kind of tasks, and its heartbeat to their queue.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use netkernel::host::{self, Tasks, watch};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::time::Instant;
-use workflow::__worker::{Link, Load, News, POLL_PERIOD, WorkerPhase, isolated, locked};
+use workflow::__worker::{Link, News, Offer, POLL_PERIOD, Stage, Tickets, WorkerPhase, isolated, locked};
 
 use crate::builder::StartError;
 use crate::code::Code;
@@ -26,11 +25,10 @@ pub(crate) struct Poller {
     pub(crate) tasks: Tasks,
     /// For async code, which may block by mistake.
     pub(crate) isolated: Tasks,
-    /// The queue counts them too, but not the attempts that it has given up.
-    pub(crate) slots: Semaphore,
     phase: watch::Sender<Phase>,
-    /// By ticket, from its offer until its run has acknowledged the outcome.
-    jobs: Mutex<BTreeMap<u64, Arc<Status>>>,
+    tickets: Mutex<Tickets<Arc<Status>>>,
+    /// The code of an attempt has ended.
+    freed: Notify,
     poll_now: Notify,
 }
 
@@ -48,9 +46,9 @@ impl Poller {
         let store = kind.link.store().clone();
         let poller = Arc::new(Self {
             isolated: isolated(|| Tasks::new("the worker", store.system().panics())),
-            slots: Semaphore::new(kind.slots as usize),
             phase: watch::Sender::new(Phase::Working),
-            jobs: Mutex::default(),
+            tickets: Mutex::new(Tickets::new(kind.slots)),
+            freed: Notify::new(),
             poll_now: Notify::new(),
             kind,
             tasks,
@@ -87,7 +85,35 @@ impl Poller {
 
     /// How many attempts have begun, and have no acknowledged outcome.
     pub(crate) fn unfinished(&self) -> usize {
-        locked(&self.jobs).values().filter(|status| status.has_begun()).count()
+        locked(&self.tickets).all().filter(|status| status.has_begun.load(Ordering::Relaxed)).count()
+    }
+
+    pub(crate) fn enter(&self, offer: &Offer, stage: Stage) {
+        locked(&self.tickets).enter(offer.ticket(), stage);
+        if stage == Stage::Reporting {
+            self.freed.notify_waiters();
+        }
+    }
+
+    /// Like [`enter`](Self::enter), as soon as the worker has room for that attempt. It is cancel safe.
+    pub(crate) async fn enter_with_room(&self, offer: &Offer, stage: Stage) {
+        let try_enter = || {
+            let tickets = &mut *locked(&self.tickets);
+            let has_room = tickets.has_room_for(offer);
+            tickets.enter(offer.ticket(), if has_room { stage } else { Stage::Waiting });
+            has_room
+        };
+        loop {
+            let freed = self.freed.notified();
+            if try_enter() {
+                return;
+            }
+            freed.await;
+        }
+    }
+
+    pub(crate) fn is_stalled(&self, offer: &Offer) -> bool {
+        locked(&self.tickets).is_stalled(offer.ticket())
     }
 
     fn listen(self: &Arc<Self>) -> Result<(), StartError> {
@@ -106,7 +132,7 @@ impl Poller {
         let mut failures = 0_u32;
         loop {
             let next = Instant::now() + POLL_PERIOD;
-            let load = self.load();
+            let load = locked(&self.tickets).load(!self.is_working());
             let is_last = load.phase == WorkerPhase::Stopped;
             match self.kind.link.poll(load).await {
                 _ if is_last => return,
@@ -114,9 +140,7 @@ impl Poller {
                     if std::mem::take(&mut failures) >= REPORTED_FAILURE {
                         tracing::info!(task, "the worker has reached the queue of a task");
                     }
-                    for status in locked(&self.jobs).values() {
-                        status.count_poll();
-                    }
+                    locked(&self.tickets).count_poll();
                     self.receive(news);
                 }
                 Err(error) => {
@@ -134,47 +158,30 @@ impl Poller {
         }
     }
 
-    fn load(&self) -> Load {
-        let jobs = locked(&self.jobs);
-        let count =
-            |holds: fn(&Status) -> bool| jobs.values().map(|status| u32::from(holds(status))).sum::<u32>();
-        Load {
-            tickets: jobs.keys().copied().collect(),
-            slots: (self.kind.slots + count(Status::is_stalled)).saturating_sub(count(Status::is_superseded)),
-            overdue: count(Status::is_overdue),
-            awaiting_trial: jobs.iter().find(|(_, status)| status.awaits_trial()).map(|(ticket, _)| *ticket),
-            phase: match (self.is_working(), jobs.is_empty()) {
-                (true, _) => WorkerPhase::Working,
-                (false, false) => WorkerPhase::Draining,
-                (false, true) => WorkerPhase::Stopped,
-            },
-        }
-    }
-
     fn receive(self: &Arc<Self>, News { offers, doubted }: News) {
-        let jobs = &mut *locked(&self.jobs);
+        let tickets = &mut *locked(&self.tickets);
         for offer in offers {
             let ticket = offer.ticket();
-            let Entry::Vacant(vacant) = jobs.entry(ticket) else {
+            let status = Arc::<Status>::default();
+            if !tickets.add(offer.clone(), Stage::Waiting, Arc::clone(&status)) {
                 host::reached("a worker is offered a ticket that it has");
                 continue;
-            };
-            let status = Arc::clone(vacant.insert(Arc::default()));
+            }
             let poller = Arc::clone(self);
             self.tasks.spawn(async move {
                 Job { poller: &poller, offer, status }.run().await;
                 poller.forget(ticket);
             });
         }
-        for status in doubted.iter().filter_map(|ticket| jobs.get(ticket)) {
+        for status in doubted.iter().filter_map(|ticket| tickets.get(*ticket)) {
             status.doubted.notify_one();
         }
     }
 
     fn forget(&self, ticket: u64) {
-        let jobs = &mut *locked(&self.jobs);
-        jobs.remove(&ticket);
-        if jobs.is_empty() && !self.is_working() {
+        let tickets = &mut *locked(&self.tickets);
+        tickets.remove(ticket);
+        if tickets.all().next().is_none() && !self.is_working() {
             self.poll_now.notify_one();
         }
     }

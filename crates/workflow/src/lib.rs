@@ -90,7 +90,7 @@ pub use function::Workflow;
 pub use function::operation::Operation;
 pub use function::saga::{Saga, Undo};
 pub use queue::{
-    Limits, Permit, QUEUE_PREFIX, QueueSummary, Rate, TaskSummary, TenantSummary, WorkerSummary,
+    Bottleneck, Limits, Permit, QUEUE_PREFIX, QueueSummary, Rate, TaskSummary, TenantSummary, WorkerSummary,
 };
 #[doc(hidden)]
 pub use server::survey::disagreements;

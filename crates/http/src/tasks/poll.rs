@@ -16,10 +16,10 @@ use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use workflow::__worker::{
-    Assignment, Demand, Link, Load, News, Offer, POLL_PERIOD, Permission, SLOTS_MAX, STOPS_WITHIN, Update,
-    WorkerPhase,
+    Assignment, Demand, Link, News, Offer, POLL_PERIOD, Permission, SLOTS_MAX, STOPS_WITHIN, Stage, Tickets,
+    Update, WorkerPhase,
 };
-use workflow::{Error, KIND_PREFIX};
+use workflow::{Error, Failure, KIND_PREFIX};
 
 use super::Kind;
 use super::token::Token;
@@ -37,6 +37,9 @@ struct Poll {
     running: Vec<String>,
     #[serde(default)]
     draining: bool,
+    /// By token, for how long a task has waited for its progress to be stored.
+    #[serde(default)]
+    waited_ms: BTreeMap<String, u32>,
 }
 
 #[derive(Serialize)]
@@ -57,6 +60,7 @@ struct Begun {
     operation: String,
     tenant: String,
     traceparent: Option<String>,
+    checkpoint: Option<Box<RawValue>>,
 }
 
 /// A worker, for the time of one poll.
@@ -64,11 +68,13 @@ struct Session<'a> {
     kind: &'a Kind,
     poll: &'a Poll,
     id: u64,
-    link: Link,
-    /// By ticket, each with its text.
-    running: BTreeMap<u64, (&'a str, Token)>,
+    link: Arc<Link>,
+    /// Those that the poll lists have their tokens, each with its text.
+    tickets: Tickets<Option<(&'a str, Token)>>,
     /// One of its tasks has a trial that runs alone.
     has_trial: AtomicBool,
+    /// An answer has at most one.
+    has_large_input: AtomicBool,
 }
 
 pub(super) async fn serve(kind: Arc<Kind>, request: Request) -> Answer {
@@ -94,41 +100,37 @@ impl<'a> Session<'a> {
         let id = id.ok_or_else(|| {
             Problem::invalid_value("`session` is that of the last answer, and absent in the first poll")
         })?;
-        let mut running = BTreeMap::new();
+        let mut tickets = Tickets::new(poll.slots);
         for text in &poll.running {
-            let token = Token::parse(text, kind.name)?;
-            running.insert(token.offer.ticket(), (text.as_str(), token));
+            let mut token = Token::parse(text, kind.name)?;
+            token.postpone(poll.waited_ms.get(text).copied().unwrap_or(0).into());
+            let stage = if token.overdue_at_ms <= now_ms() { Stage::Overdue } else { Stage::Running };
+            tickets.add(token.offer.clone(), stage, Some((text.as_str(), token)));
         }
-        Ok(Self {
-            kind,
-            poll,
-            id,
-            link: kind.link(&poll.name).on_behalf_of(id),
-            running,
-            has_trial: false.into(),
-        })
+        let link = Arc::new(kind.link(&poll.name).on_behalf_of(id));
+        Ok(Self { kind, poll, id, link, tickets, has_trial: false.into(), has_large_input: false.into() })
     }
 
     /// Returns as soon as a task has begun or must stop, and otherwise when the next heartbeat is due.
-    async fn poll(&self, request: &Request, polled: &mut Polled<'a>) -> Result<(), Problem> {
+    async fn poll(&mut self, request: &Request, polled: &mut Polled<'a>) -> Result<(), Problem> {
         let began = Instant::now();
         let mut pushed = self.listen().await;
-        let News { mut offers, doubted } = self.link.poll(self.load()).await?;
+        let load = self.tickets.load(self.poll.draining);
+        let is_last = load.phase == WorkerPhase::Stopped;
+        let News { mut offers, doubted } = self.link.poll(load).await?;
         polled.stop = self.review(&doubted).await;
         let wait = if polled.stop.is_empty() { POLL_PERIOD } else { STOP_PAUSE };
         let mut due = pin!(request.end_after(wait.saturating_sub(began.elapsed())));
         loop {
-            offers.retain(|offer| !self.running.contains_key(&offer.ticket()));
-            // Tasks that wait for their trials or their runs must not always fill the answer.
-            let first = host::random() as usize % offers.len().max(1);
-            offers.rotate_left(first);
-            let begun = join_all(
-                offers.into_iter().take(TASKS_MAX).map(|offer| timeout(RUN_WITHIN, self.begin(offer))),
-            )
-            .await;
-            // The next poll repeats an offer that has failed.
-            polled.tasks = begun.into_iter().filter_map(|begun| begun.ok()?.ok()?).collect();
-            if !polled.tasks.is_empty() || self.load().phase == WorkerPhase::Stopped {
+            offers.retain(|offer| self.tickets.get(offer.ticket()).is_none());
+            let lacks_room = offers.iter().any(|offer| !self.tickets.has_room_for(offer));
+            polled.tasks = self.begin_all(offers).await;
+            if !polled.tasks.is_empty() || is_last {
+                return Ok(());
+            }
+            if lacks_room {
+                // A listed task has probably ended since. Only the next poll can show that.
+                request.end_after(FULL_PAUSE.saturating_sub(began.elapsed())).await;
                 return Ok(());
             }
             let news = host::select! {
@@ -141,6 +143,42 @@ impl<'a> Session<'a> {
                 return Ok(());
             }
             offers = news.offers;
+        }
+    }
+
+    /// Begins those for which the worker has room. The next poll repeats the others, and those that have failed.
+    async fn begin_all(&mut self, mut offers: Vec<Offer>) -> Vec<Begun> {
+        // Tasks that wait for their trials or their runs must not always fill the answer.
+        let first = host::random() as usize % offers.len().max(1);
+        offers.rotate_left(first);
+        offers.truncate(TASKS_MAX);
+        let mut admitted = Vec::new();
+        for offer in offers {
+            if self.poll.draining || self.tickets.has_room_for(&offer) {
+                self.tickets.add(offer.clone(), Stage::Running, None);
+                admitted.push(offer);
+            }
+        }
+        let begun = self.with_heartbeats(join_all(admitted.iter().map(|offer| self.begin(offer)))).await;
+        for offer in &admitted {
+            self.tickets.remove(offer.ticket());
+        }
+        begun.into_iter().flatten().collect()
+    }
+
+    /// A large input may take longer than a worker may be silent.
+    async fn with_heartbeats<T>(&self, work: impl Future<Output = T>) -> T {
+        let heartbeats = async {
+            loop {
+                tokio::time::sleep(POLL_PERIOD).await;
+                let _the_next_poll_repeats_its_news =
+                    self.link.poll(self.tickets.load(self.poll.draining)).await;
+            }
+        };
+        host::select! {
+            biased;
+            done = work => done,
+            never = heartbeats => never,
         }
     }
 
@@ -167,45 +205,30 @@ impl<'a> Session<'a> {
         receiver
     }
 
-    fn load(&self) -> Load {
-        let phase = match (self.poll.draining, self.running.is_empty()) {
-            (false, _) => WorkerPhase::Working,
-            (true, false) => WorkerPhase::Draining,
-            (true, true) => WorkerPhase::Stopped,
-        };
-        let overdue =
-            self.running.values().filter(|(_, token)| token.overdue_at_ms <= now_ms()).count() as u32;
-        Load {
-            tickets: self.running.keys().copied().collect(),
-            slots: self.poll.slots,
-            overdue,
-            phase,
-            ..Load::default()
-        }
-    }
-
     /// Returns the tokens of the attempts that must stop.
     async fn review(&self, doubted: &[u64]) -> Vec<&'a str> {
-        let demands = join_all(
-            self.running.iter().map(|(ticket, (_, token))| self.demand(token, doubted.contains(ticket))),
-        )
-        .await;
+        let listed = Vec::from_iter(self.tickets.all().flatten());
+        let mut demands = Vec::new();
+        for (_, token) in &listed {
+            demands.push(self.demand(token, doubted.contains(&token.offer.ticket())));
+        }
+        let demands = join_all(demands).await;
         let withdrawn =
-            self.running.values().zip(demands).filter(|(_, demand)| *demand == Some(Demand::Withdrawn));
+            listed.into_iter().zip(demands).filter(|(_, demand)| *demand == Some(Demand::Withdrawn));
         withdrawn.map(|((text, _), _)| *text).collect()
     }
 
     /// A trial lasts until its run knows that it has passed.
     async fn demand(&self, token: &Token, is_doubted: bool) -> Option<Demand> {
+        if token.abandoned_at_ms.is_some_and(|at_ms| at_ms <= now_ms()) {
+            return within(RUN_WITHIN, self.link.abandon(&token.offer)).await.map(|()| Demand::Withdrawn);
+        }
         let is_excused =
             self.poll.draining || token.alone_until_ms.is_some_and(|until_ms| until_ms <= now_ms());
         let mut demand = None;
         if is_excused || is_doubted {
             let update = if is_excused { Update::Excused } else { Update::Nothing };
-            demand = timeout(RUN_WITHIN, self.link.update(&token.offer, &token.assignment, update))
-                .await
-                .ok()
-                .and_then(Result::ok);
+            demand = within(RUN_WITHIN, self.link.update(&token.offer, &token.assignment, update)).await;
         }
         if token.alone_until_ms.is_some() && !(is_excused && demand.is_some()) {
             self.has_trial.store(true, Ordering::Relaxed);
@@ -213,12 +236,32 @@ impl<'a> Session<'a> {
         demand
     }
 
-    /// The session is the claim, so an attempt whose answer was lost begins again.
-    async fn begin(&self, offer: Offer) -> Result<Option<Begun>, Error> {
+    async fn begin(&self, offer: &Offer) -> Option<Begun> {
+        let (assignment, alone_until_ms) = within(RUN_WITHIN, self.ask(offer)).await??;
+        let is_large = assignment.details.is_some_and(|details| details.input_parts > 0);
+        let _counted = match is_large {
+            true if self.has_large_input.swap(true, Ordering::Relaxed) => return None,
+            true => Some(timeout(RUN_WITHIN, self.kind.large_inputs.acquire()).await.ok()?),
+            false => None,
+        };
+        let limit = if is_large { LARGE_INPUT_WITHIN } else { RUN_WITHIN };
+        let mut outcome = None;
+        if let Some(assignment) = within(limit, self.link.complete(offer, &assignment)).await? {
+            match self.input(&assignment, is_large).await {
+                Ok(input) => return Some(Begun::new(offer.clone(), assignment, input, alone_until_ms)),
+                Err(failure) => outcome = Some((assignment, Err(failure))),
+            }
+        }
+        within(RUN_WITHIN, self.link.finish(offer, outcome.as_ref())).await;
+        None
+    }
+
+    /// Asks the run for an attempt, and returns that with the end of its trial. The session is the claim, so an attempt whose answer was lost begins again.
+    async fn ask(&self, offer: &Offer) -> Result<Option<(Assignment, Option<u64>)>, Error> {
         let mut permission = if self.poll.draining {
             Permission::Refused
         } else {
-            self.link.begin(&offer, self.id, None).await?
+            self.link.begin(offer, self.id, None).await?
         };
         let mut alone_until_ms = None;
         if let Permission::Suspected(suspicion) = permission {
@@ -226,25 +269,43 @@ impl<'a> Session<'a> {
             if alone_until_ms.is_some() && self.has_trial.swap(true, Ordering::Relaxed) {
                 return Ok(None);
             }
-            permission = self.link.begin_trial(&offer, self.id, suspicion).await?;
+            permission = self.link.begin_trial(offer, self.id, suspicion).await?;
         }
-        let outcome = match permission {
-            Permission::Granted(assignment) => match (self.kind.input)(&self.link, &assignment) {
-                Ok(input) => return Ok(Some(Begun::new(offer, assignment, input, alone_until_ms))),
-                Err(failure) => Some((assignment, Err(failure))),
-            },
-            Permission::Suspected(_) | Permission::Refused => None,
-        };
-        self.link.finish(&offer, outcome.as_ref()).await?;
-        Ok(None)
+        match permission {
+            Permission::Granted(assignment) => Ok(Some((assignment, alone_until_ms))),
+            Permission::Suspected(_) | Permission::Refused => {
+                self.link.finish(offer, None).await.map(|()| None)
+            }
+        }
     }
+
+    async fn input(&self, assignment: &Assignment, is_large: bool) -> Result<Box<RawValue>, Failure> {
+        let to_json = self.kind.input;
+        if !is_large {
+            return to_json(&self.link, assignment);
+        }
+        let link = Arc::clone(&self.link);
+        let assignment = assignment.clone();
+        host::blocking(move || to_json(&link, &assignment)).await?
+    }
+}
+
+/// `None` after an error or the limit. The next poll makes the call again.
+async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>) -> Option<T> {
+    timeout(limit, call).await.ok()?.ok()
 }
 
 impl Begun {
     fn new(offer: Offer, assignment: Assignment, input: Box<RawValue>, alone_until_ms: Option<u64>) -> Self {
-        let overdue_at_ms = in_ms(assignment.timeout.saturating_add(STOPS_WITHIN));
+        let after_timeout = |grace| in_ms(assignment.timeout.saturating_add(grace));
+        let abandoned_at_ms = assignment.details.and_then(|details| details.abandon_after).map(after_timeout);
+        let overdue_at_ms = after_timeout(STOPS_WITHIN).min(abandoned_at_ms.unwrap_or(u64::MAX));
         Self {
             input,
+            checkpoint: assignment
+                .checkpoint
+                .as_ref()
+                .and_then(|value| RawValue::from_string(value.to_string()).ok()),
             idempotency_key: assignment.idempotency_key(),
             attempt: assignment.attempt,
             timeout_ms: assignment.timeout.as_millis().min(TIMEOUT_MS_MAX) as u64,
@@ -252,8 +313,14 @@ impl Begun {
             operation: offer.operation().to_owned(),
             tenant: offer.tenant().to_owned(),
             traceparent: trace::decode(&assignment.trace).context().map(|context| context.to_string()),
-            token: Token { offer, assignment: assignment.without_input(), alone_until_ms, overdue_at_ms }
-                .to_text(),
+            token: Token {
+                offer,
+                assignment: assignment.without_input(),
+                alone_until_ms,
+                overdue_at_ms,
+                abandoned_at_ms,
+            }
+            .to_text(),
         }
     }
 }
@@ -281,10 +348,11 @@ pub(super) fn describe(input: SchemaOf, operation: &mut Operation<'_>) {
         "slots": {"type": "integer", "minimum": 1, "maximum": SLOTS_MAX},
         "running": tokens,
         "draining": {"type": "boolean"},
+        "waited_ms": {"type": "object", "additionalProperties": {"type": "integer", "minimum": 0}},
     });
     operation
         .body(&json!({"type": "object", "properties": properties, "required": ["name", "slots", "running"]}));
-    let task = with_all(&json!({
+    let mut task = with_all(&json!({
         "token": text,
         "input": operation.output(input),
         "idempotency_key": text,
@@ -295,6 +363,7 @@ pub(super) fn describe(input: SchemaOf, operation: &mut Operation<'_>) {
         "tenant": text,
         "traceparent": {"type": ["string", "null"]},
     }));
+    task["properties"]["checkpoint"] = json!({});
     let polled =
         with_all(&json!({"session": text, "tasks": {"type": "array", "items": task}, "stop": tokens}));
     operation.returns("The tasks that have begun, and the tokens of those that must stop.", &polled);
@@ -305,12 +374,15 @@ fn with_all(properties: &serde_json::Value) -> serde_json::Value {
     json!({"type": "object", "properties": properties, "required": required})
 }
 
-/// In one answer. Each input may have 256 KiB.
+/// In one answer. Each input and checkpoint may have 256 KiB, and one input more.
 const TASKS_MAX: usize = 32;
 /// One run without a leader must not cost the worker its heartbeat.
 const RUN_WITHIN: Duration = Duration::from_secs(2);
 /// A worker whose task is slow to stop must not poll without a pause.
 const STOP_PAUSE: Duration = Duration::from_millis(250);
+/// Likewise for a worker that has no room for its offers.
+const FULL_PAUSE: Duration = Duration::from_millis(10);
+const LARGE_INPUT_WITHIN: Duration = Duration::from_secs(30);
 const LISTEN_ATTEMPTS: usize = 5;
 /// 24 days. A timer of JavaScript fires at once if it is longer.
 const TIMEOUT_MS_MAX: u128 = i32::MAX as u128;

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
-use workflow::__worker::{Assignment, Offer};
+use workflow::__worker::{Assignment, Details, Offer};
 
 use crate::problem::Problem;
 
@@ -17,20 +17,46 @@ pub(super) struct Token {
     pub(super) alone_until_ms: Option<u64>,
     /// From then on `doctor` reports that it ignores its timeout.
     pub(super) overdue_at_ms: u64,
+    #[serde(skip)]
+    pub(super) abandoned_at_ms: Option<u64>,
 }
+
+/// It follows the token, where release 0.1.5 ignores it.
+type Trailer = (Option<Details>, Option<u64>);
 
 impl Token {
     pub(super) fn parse(text: &str, task: &str) -> Result<Self, Problem> {
         let bytes = text.strip_prefix(VERSION).and_then(|text| URL_SAFE_NO_PAD.decode(text).ok());
-        let token = bytes.and_then(|bytes| postcard::from_bytes::<Self>(&bytes).ok());
+        let token = bytes.and_then(|bytes| Self::decode(&bytes));
         token
             .filter(|token| token.offer.is_for(task) && i64::try_from(token.assignment.first_value).is_ok())
             .ok_or_else(|| Problem::invalid_value("that is no token of this task"))
     }
 
+    /// This much time does not count towards its timeout.
+    pub(super) fn postpone(&mut self, ms: u64) {
+        self.overdue_at_ms = self.overdue_at_ms.saturating_add(ms);
+        self.abandoned_at_ms = self.abandoned_at_ms.map(|at_ms| at_ms.saturating_add(ms));
+    }
+
+    /// The first token among the strings of a text that need not be valid JSON.
+    pub(super) fn find(text: &str, task: &str) -> Option<Self> {
+        text.split('"').filter(|part| part.starts_with(VERSION)).find_map(|part| Self::parse(part, task).ok())
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (mut token, trailer) = postcard::take_from_bytes::<Self>(bytes).ok()?;
+        if !trailer.is_empty() {
+            (token.assignment.details, token.abandoned_at_ms) =
+                postcard::from_bytes::<Trailer>(trailer).ok()?;
+        }
+        Some(token)
+    }
+
     pub(super) fn to_text(&self) -> String {
-        [VERSION, &URL_SAFE_NO_PAD.encode(postcard::to_allocvec(self).expect("its parts are messages"))]
-            .concat()
+        let trailer: Trailer = (self.assignment.details, self.abandoned_at_ms);
+        let bytes = postcard::to_allocvec(&(self, trailer)).expect("its parts are messages");
+        [VERSION, &URL_SAFE_NO_PAD.encode(bytes)].concat()
     }
 }
 

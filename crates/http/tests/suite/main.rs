@@ -4,6 +4,7 @@
 mod calls;
 mod connections;
 mod integers;
+mod javascript;
 mod lists;
 #[cfg(target_os = "linux")]
 mod open_files;

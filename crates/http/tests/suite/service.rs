@@ -98,7 +98,7 @@ async fn order(wf: Workflow, order: Order) -> Result<String, Failure> {
 }
 
 async fn job(wf: Workflow, number: u32) -> Result<Option<u32>, Failure> {
-    wf.task("double", DOUBLE, &number).await
+    wf.task("double", DOUBLE, &number).abandon_after(60 * SECOND).await
 }
 
 pub(super) fn api(node: &Node) -> Api {

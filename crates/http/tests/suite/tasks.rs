@@ -147,3 +147,74 @@ fn a_cancellation_ends_the_poll_that_is_open() {
         assert_eq!(polled["stop"], json!(worker.running));
     });
 }
+
+#[test]
+fn a_worker_that_is_back_keeps_its_attempts_and_gets_no_more_than_its_slots() {
+    on_node(async |node, http| {
+        let mut worker = Worker::start(&http).await;
+        for key in ["a", "b", "c"] {
+            node.get(JOBS).key(key).start(&1).await.unwrap();
+            worker.poll_for(1).await;
+        }
+        pass(15).await;
+        worker.poll_for(20).await;
+        assert_eq!(worker.running.len(), 2);
+        let pending = &node.get(JOBS).key("a").describe().await.unwrap().pending["double"];
+        assert_eq!((pending.worker(), pending.lost_attempts()), (Some("w"), 0));
+    });
+}
+
+#[test]
+fn values_come_in_batches_that_may_overlap_and_the_last_is_the_next_checkpoint() {
+    on_node(async |node, http| {
+        let run = node.get(JOBS).key("a");
+        run.start(&1).await.unwrap();
+        let mut worker = Worker::start(&http).await;
+        let token = worker.take().await;
+        for (number, values) in [(0, [10, 11]), (1, [11, 12]), (0, [10, 11])] {
+            worker
+                .send("emit", json!({"token": token, "number": number, "values": values}))
+                .await
+                .is(204, "");
+        }
+        worker.send("emit", json!({"token": token, "number": 3})).await.fails(400, "invalid-value");
+        worker.send("finish", json!({"token": token, "error": "down"})).await.is(204, "");
+        assert_eq!(worker.poll().await["tasks"][0]["checkpoint"], 12);
+        assert!(matches!(run.progress::<u32>(3).next().await, Ok(Some((_, Progress::Restarted(_))))));
+    });
+}
+
+#[test]
+fn the_run_learns_of_a_report_that_cannot_be_read() {
+    on_node(async |node, http| {
+        let run = node.get(JOBS).key("a");
+        run.start(&1).await.unwrap();
+        let mut worker = Worker::start(&http).await;
+        let body = format!(r#"{{"token": {}, "result": NaN}}"#, worker.take().await);
+        http.ask("POST /tasks/double/finish", &body).await.fails(400, "malformed-json");
+        assert_eq!(run.describe().await.unwrap().pending["double"].failures, 1);
+        let body = format!(r#"{{"result": "{}", "token": {}}}"#, "x".repeat(81 << 20), worker.take().await);
+        http.ask("POST /tasks/double/finish", &body).await.fails(413, "too-large");
+        assert!(run.result().await.unwrap_err().to_string().contains("its report is too large"));
+    });
+}
+
+#[test]
+fn an_attempt_is_abandoned_after_its_own_time_and_keeps_its_slot() {
+    on_node(async |node, http| {
+        let run = node.get(JOBS).key("a");
+        run.start(&1).await.unwrap();
+        let mut worker = Worker::start(&http).await;
+        worker.poll_for(116).await;
+        pass(5).await;
+        let token = worker.running[0].as_str().unwrap();
+        let poll = json!({"session": worker.session, "name": "w", "slots": 2, "running": [token], "waited_ms": {token: 10_000}});
+        assert_eq!(worker.send("poll", poll).await.json()["stop"], json!([]));
+        assert_eq!(worker.poll().await["stop"], json!(worker.running));
+        worker.poll_for(2).await;
+        assert_eq!(
+            (worker.running.len(), run.describe().await.unwrap().pending["double"].lost_attempts()),
+            (1, 1)
+        );
+    });
+}

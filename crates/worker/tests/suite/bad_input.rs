@@ -94,13 +94,13 @@ fn a_value_over_the_limit_fails_only_its_own_task() {
     on_site(doubled, async |site| {
         site.add_worker(|| Worker::new().task(DOUBLE, async |text, _| Ok(text.repeat(2)))).await;
         for (kibibytes, text) in [
-            (256, "the input of `double` cannot be sent"),
-            (255, "its result of 522245 bytes is over the limit"),
-            (127, "260096"),
+            (16_384, "the input of `double` cannot be sent"),
+            (8_192, "its result of 16777221 bytes is over the limit"),
+            (8_191, "16775168"),
         ] {
             site.begin(&kibibytes.to_string(), kibibytes).await;
             let outcome = site
-                .result_after(3, &kibibytes.to_string())
+                .result_after(10, &kibibytes.to_string())
                 .await
                 .unwrap_or_else(|failure| failure.to_string());
             assert!(outcome.contains(text), "{outcome}");
@@ -119,6 +119,19 @@ fn a_second_queue_is_not_ignored() {
         assert_paused(&site.after(1, "a").await, "remove its `queue`");
         Ok(())
     });
+}
+
+#[test]
+fn the_limits_of_a_task_are_not_ignored_on_a_step() {
+    on_site(
+        |wf, _| async move { wf.step("pay", async |_| Ok(note("paid").to_string())).at_most_once().await },
+        async |site| {
+            site.begin("a", 0).await;
+            assert_paused(&site.after(1, "a").await, "`pay` is no task");
+            assert_eq!(log(), "");
+            Ok(())
+        },
+    );
 }
 
 #[test]

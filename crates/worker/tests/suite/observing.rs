@@ -112,6 +112,32 @@ fn a_traced_step_has_its_fields_and_can_fail_its_span() {
 }
 
 #[test]
+fn failed_attempts_are_logged_once_a_second_with_the_number_of_the_others() {
+    async fn declined(wf: Workflow, _: u32) -> Result<String, Failure> {
+        wf.step("charge", async |_| Err(Failure::permanent("declined"))).await
+    }
+    on_site(declined, async |site| {
+        let log = Notes::default();
+        let writer = log.clone();
+        let _logging = tracing::subscriber::set_default(
+            tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish(),
+        );
+        for (key, pause) in [("a", 0), ("b", 0), ("c", 2), ("d", 1)] {
+            site.begin(key, 0).await;
+            site.pass(pause).await;
+        }
+        let log = log.all();
+        let lines =
+            Vec::from_iter(log.lines().filter_map(|line| Some(line.split_once("an attempt has failed ")?.1)));
+        let line = |key, omitted| {
+            format!(r#"kind="flows" key="{key}" step="charge" attempt=1 error="declined" omitted={omitted}"#)
+        };
+        assert_eq!(lines, [line("a", 0), line("d", 2)]);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_histogram_has_the_name_of_its_step_without_the_numbers_of_its_scope() {
     async fn part(wf: &Workflow, seconds: u32) -> Result<String, Failure> {
         wf.step("probe", async |step| {

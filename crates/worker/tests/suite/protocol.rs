@@ -1,8 +1,8 @@
-//! A test for each rule of the design. `deaths` has those for a worker's new id and for lost attempts.
+//! A test for each rule of the design. `deaths`, `comebacks`, `blame`, `limits` and `values` have the others.
 
 use clusterluck::app::Node;
 use clusterluck::sim::SECOND;
-use worker::{Failure, Worker};
+use worker::Worker;
 use workflow::__worker::{Link, Load, Offer, Permission};
 use workflow::{Limits, Status};
 
@@ -157,7 +157,7 @@ fn a_task_whose_progress_waits_for_an_outage_does_not_time_out() {
             site.add_worker(|| {
                 Worker::new().task(WORK, async |seconds, attempt| {
                     pass(3).await;
-                    for value in 0..100 {
+                    for value in 0..2_500 {
                         attempt.emit(&value).await?;
                     }
                     sleep(seconds, attempt).await
@@ -210,71 +210,6 @@ fn a_terminated_or_deleted_task_keeps_its_permit_until_it_has_stopped() {
         site.with("b", |run| run.delete()).await;
         site.result_after(20, "c").await.unwrap();
         assert_eq!(log(), "+a -a +b -b +c -c");
-        Ok(())
-    });
-}
-
-/// The first attempt of `a` takes 40 s on a worker that is cut off, and counts as lost.
-async fn lose_first_attempt(site: &Site, worker: fn() -> Worker) {
-    site.add_worker(worker).await;
-    site.begin("a", 40).await;
-    site.pass(1).await;
-    site.world.partition(["c1"]);
-    assert_eq!(site.after(20, "a").await.pending["work"].lost_attempts(), 1);
-}
-
-#[test]
-fn a_late_success_counts_and_stops_the_next_attempt() {
-    on_site(one_task, async |site| {
-        lose_first_attempt(&site, sleeper).await;
-        site.add_worker(sleeper).await;
-        site.pass(1).await;
-        site.world.heal();
-        assert_eq!(site.result_after(60, "a").await.unwrap(), "1");
-        assert_eq!(log(), "+a +a -a");
-        Ok(())
-    });
-}
-
-#[test]
-fn a_late_success_does_not_count_after_its_effect_was_undone() {
-    on_site(with_refund, async |site| {
-        lose_first_attempt(&site, sleeper).await;
-        site.with("a", |run| run.cancel()).await;
-        site.pass(25).await;
-        site.with("a", |run| run.resume()).await;
-        site.pass(1).await;
-        site.world.heal();
-        assert_eq!(site.result_after(60, "a").await.unwrap(), "2");
-        Ok(())
-    });
-}
-
-#[test]
-fn a_late_failure_is_ignored() {
-    on_site(one_task, async |site| {
-        let failing = || {
-            Worker::new()
-                .task(WORK, async |seconds, attempt| Err(Failure::permanent(sleep(seconds, attempt).await?)))
-        };
-        lose_first_attempt(&site, failing).await;
-        site.add_worker(sleeper).await;
-        site.pass(1).await;
-        site.world.heal();
-        assert_eq!(site.result_after(45, "a").await.unwrap(), "2");
-        assert_eq!((log().as_str(), site.last_entry("a").await.failures), ("+a +a -a -a", 0));
-        Ok(())
-    });
-}
-
-#[test]
-fn a_lost_attempt_stops_when_its_run_has_ended() {
-    on_site(one_task, async |site| {
-        lose_first_attempt(&site, sleeper).await;
-        site.with("a", |run| run.terminate()).await;
-        site.world.heal();
-        site.pass(30).await;
-        assert_eq!(log(), "+a");
         Ok(())
     });
 }

@@ -9,7 +9,7 @@ use clusterluck::worker::Connected;
 use clusterluck::{Builder, client};
 use worker::{Attempt, Failure, Task, Worker};
 use workflow::names::Flow;
-use workflow::{Entry, Kind, Limits, QueueSummary, Run, Summary, Workflow};
+use workflow::{Entry, Kind, Limits, Progress, QueueSummary, Run, Summary, Workflow};
 
 /// All take a number of seconds.
 pub(super) const OTHERS: Flow<u32, String> = Flow::named("another");
@@ -93,6 +93,19 @@ pub(super) fn on_site<F, T>(
     F: Future<Output = Outcome> + Send + 'static,
     T: Future<Output = sim::Result> + Send + 'static,
 {
+    on_cluster(1, "first", function, test);
+}
+
+/// Like [`on_site`], with several nodes of this build.
+pub(super) fn on_cluster<F, T>(
+    nodes: usize,
+    build: &'static str,
+    function: fn(Workflow, u32) -> F,
+    test: impl Fn(Site) -> T + Send + Sync + 'static,
+) where
+    F: Future<Output = Outcome> + Send + 'static,
+    T: Future<Output = sim::Result> + Send + 'static,
+{
     let app = move || {
         let app = App::new().shards(2).workflow_with(FLOWS, Kind::new(function).build_id(BUILD.get()));
         match BUILD.get() {
@@ -105,21 +118,25 @@ pub(super) fn on_site<F, T>(
             _ => app.task(WORK, Limits::new()),
         }
     };
-    simulate(Arc::new(app), Arc::new(move |site| Box::pin(test(site))));
+    simulate(nodes, build, Arc::new(app), Arc::new(move |site| Box::pin(test(site))));
 }
 
 type Test = dyn Fn(Site) -> netkernel::BoxFuture<'static, sim::Result> + Send + Sync;
 
 /// It is not generic, so that it is compiled once.
-fn simulate(app: Arc<dyn Fn() -> App + Send + Sync>, test: Arc<Test>) {
+fn simulate(nodes: usize, build: &'static str, app: Arc<dyn Fn() -> App + Send + Sync>, test: Arc<Test>) {
     let simulation = Simulation::new(move |world: World| {
         let (app, test) = (Arc::clone(&app), Arc::clone(&test));
         async move {
             LOG.take();
             world.set_limit("bytes of a value that is not read back", 1);
-            BUILD.set("first");
-            let nodes = world.start(1, move |builder: Builder| {
-                let starting = app().start(builder);
+            BUILD.set(build);
+            let nodes = world.start(nodes, move |builder: Builder| {
+                let is_held = BUILD.get() == "at version 4";
+                if is_held {
+                    super::versions::create_store_of_version_4();
+                }
+                let starting = app().start(builder.hold_store_version(is_held));
                 async { Ok(starting.await?) }
             });
             let nodes = nodes.await?;
@@ -179,6 +196,36 @@ impl Site {
 
     pub(super) async fn last_entry(&self, key: &str) -> Entry {
         self.with(key, async |run| Ok(run.journal().take(100).await?)).await.pop().unwrap().1
+    }
+
+    /// Of a run that has ended: its values, `x` for a new attempt, and `.` for the end.
+    pub(super) async fn progress(&self, key: &str) -> String {
+        self.with(key, async |run| {
+            let mut updates = run.progress::<u32>(0);
+            let mut text = String::new();
+            while let Some((_, update)) = updates.next().await? {
+                text += &match update {
+                    Progress::Value(_, number) => number.to_string(),
+                    Progress::Restarted(_) => "x".to_owned(),
+                    Progress::Ended(_) => ".".to_owned(),
+                };
+            }
+            Ok(text)
+        })
+        .await
+    }
+
+    /// What the store has of a run, as text.
+    pub(super) async fn state(&self, key: &'static str) -> String {
+        let run = self
+            .nodes
+            .on("n1", async move |node| node.store().kind::<()>("workflow:flows").key(key).inspect().await);
+        format!("{:?}", run.await.unwrap().unwrap().state)
+    }
+
+    /// How many rows its log has taken.
+    pub(super) async fn rows(&self) -> u64 {
+        self.nodes.on("n1", async |node| node.store().status().unwrap().counts.log_rows).await.unwrap()
     }
 
     pub(super) async fn queue(&self) -> QueueSummary {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clusterluck::sim::SECOND;
 use worker::{Attempt, Failure, Worker};
-use workflow::{Limits, Progress, Retry, Workflow};
+use workflow::{Bottleneck, Limits, Retry, Workflow};
 
 use super::site::*;
 
@@ -29,6 +29,68 @@ fn priorities_tenants_and_rates_decide_the_order() {
         site.result_after(10, "a2").await.unwrap();
         let tasks = site.queue().await.tasks.unwrap();
         assert_eq!((tasks.oldest_ms, tasks.unserved_ms, tasks.slots), (None, None, 4));
+        Ok(())
+    });
+}
+
+async fn of_tenant(wf: Workflow, seconds: u32) -> Outcome {
+    wf.task("work", WORK, &seconds).tenant(&wf.key()[..1]).await
+}
+
+#[test]
+fn a_free_slot_goes_to_the_tenant_that_holds_the_fewest() {
+    on_site(of_tenant, async |site| {
+        for (key, seconds) in [("a1", 50), ("a2", 50), ("b1", 1), ("b2", 1), ("b3", 1)] {
+            site.begin(key, seconds).await;
+        }
+        site.add_worker(|| sleeper().slots(2)).await;
+        site.pass(10).await;
+        assert!(log().ends_with("-b1 +b2 -b2 +b3 -b3 +a2"), "{}", log());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_queue_says_what_a_tenant_waits_for() {
+    on_site(of_tenant, async |site| {
+        let bottleneck = || site.nodes.on("n1", async |node| node.get(WORK).bottleneck("a").await.unwrap());
+        let hour = 3_600 * SECOND;
+        site.limit(Limits::new().per_tenant(1).concurrency(1).rate(1, hour).rate_per_tenant(1, hour)).await;
+        for key in ["a1", "a2", "a3"] {
+            site.begin(key, 50).await;
+        }
+        site.pass(1).await;
+        assert_eq!(bottleneck().await?, Some(Bottleneck::Worker));
+        site.add_worker(|| sleeper().slots(2)).await;
+        for (raised, expected) in [
+            (Limits::new(), Bottleneck::TenantConcurrency),
+            (Limits::new().per_tenant(9), Bottleneck::TenantRate),
+            (Limits::new().rate_per_tenant(99, SECOND), Bottleneck::Concurrency),
+            (Limits::new().concurrency(9), Bottleneck::Rate),
+            (Limits::new().rate(99, SECOND), Bottleneck::Worker),
+        ] {
+            site.limit(raised).await;
+            site.pass(1).await;
+            assert_eq!(bottleneck().await?, Some(expected));
+        }
+        site.nodes.on("n1", async |node| node.get(WORK).pause().await).await??;
+        assert_eq!(bottleneck().await?, Some(Bottleneck::Pause));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_task_gets_the_handles_of_the_app() {
+    on_site(one_task, async |site| {
+        site.add_worker(|| {
+            Worker::new().name("gpu").task(WORK, async |_, attempt| {
+                let own = attempt.get(FLOWS).key("a").describe().await?;
+                Ok(own.pending["work"].worker().unwrap().to_owned())
+            })
+        })
+        .await;
+        site.begin("a", 0).await;
+        assert_eq!(site.result_after(2, "a").await.unwrap(), "gpu");
         Ok(())
     });
 }
@@ -59,18 +121,7 @@ fn failures_panics_and_timeouts_are_retried_under_one_key_and_discard_their_prog
         assert_paused(&site.after(10, "a").await, "`work` has failed 3 times: it timed out after 3s");
         site.with("a", |run| run.retry()).await;
         assert_eq!(count(&site.result_after(2, "a").await.unwrap()), 4);
-        let progress = site.with("a", async |run| {
-            let (mut updates, mut text) = (run.progress::<u32>(0), String::new());
-            while let Some((_, update)) = updates.next().await? {
-                text += &match update {
-                    Progress::Value(_, number) => number.to_string(),
-                    Progress::Restarted(_) => "x".to_owned(),
-                    Progress::Ended(_) => ".".to_owned(),
-                };
-            }
-            Ok(text)
-        });
-        assert_eq!(progress.await, "1x2x3x4.");
+        assert_eq!(site.progress("a").await, "1x2x3x4.");
         Ok(())
     });
 }
@@ -170,11 +221,10 @@ fn heartbeats_write_nothing() {
             site.add_worker(sleeper).await;
         }
         site.begin("a", 500).await;
-        let rows = || site.nodes.on("n1", async |node| node.store().status().unwrap().counts.log_rows);
         site.pass(10).await;
-        let before = rows().await?;
+        let before = site.rows().await;
         site.pass(30).await;
-        assert_eq!((rows().await?, site.queue().await.tasks.unwrap().worker_count), (before, 3));
+        assert_eq!((site.rows().await, site.queue().await.tasks.unwrap().worker_count), (before, 3));
         Ok(())
     });
 }

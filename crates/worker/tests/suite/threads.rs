@@ -41,7 +41,7 @@ fn block_until(holds: impl Fn(Duration) -> bool) {
 pub(super) struct Notes(Arc<Mutex<String>>);
 
 impl Notes {
-    fn add(&self, text: &str) {
+    pub(super) fn add(&self, text: &str) {
         self.0.lock().unwrap().push_str(text);
     }
 
@@ -103,7 +103,7 @@ pub(super) async fn start(app: App, notes: &Notes) -> (Node, TempDir) {
     (node, folder)
 }
 
-async fn end_of(node: &Node, key: &str) -> Status {
+pub(super) async fn end_of(node: &Node, key: &str) -> Status {
     match tokio::time::timeout(PATIENCE, node.get(FLOWS).key(key).result()).await.unwrap() {
         Ok(()) => Status::Completed,
         Err(workflow::Error::Failed(failure)) => failure.status(),

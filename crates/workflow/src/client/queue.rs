@@ -6,7 +6,7 @@ use durable::{Caller, DurableAddr};
 
 use crate::format::error::Error;
 use crate::format::ticket::tenant_name;
-use crate::queue::{Limits, Operate, QueueServer, QueueSummary, address};
+use crate::queue::{Bottleneck, Explain, Limits, Operate, QueueServer, QueueSummary, address};
 
 /// One queue, for an operator. Cloning is cheap.
 ///
@@ -56,6 +56,23 @@ impl QueueHandle {
     /// Removes the own limits of a tenant.
     pub async fn reset_tenant_limits(&self, tenant: &str) -> Result<QueueSummary, Error> {
         self.operate(Operate::SetLimits(Some(tenant_name(tenant)), None)).await
+    }
+
+    /// What the next attempt or run of a tenant waits for. `None` if nothing holds it up. Operations without a tenant have the empty name.
+    pub async fn bottleneck(&self, tenant: &str) -> Result<Option<Bottleneck>, Error> {
+        Ok(self.0.call(Explain(tenant_name(tenant))).await?)
+    }
+
+    /// Gives no further tasks to the workers of this name. A name without the `:pid` at its end excludes all workers of that machine, also after their restart.
+    ///
+    /// It fails as [`Error::Invalid`] if no such worker polls the queue.
+    pub async fn exclude_worker(&self, name: &str) -> Result<QueueSummary, Error> {
+        self.operate(Operate::SetExcluded(name.to_owned(), true)).await
+    }
+
+    /// Ends an exclusion.
+    pub async fn include_worker(&self, name: &str) -> Result<QueueSummary, Error> {
+        self.operate(Operate::SetExcluded(name.to_owned(), false)).await
     }
 
     async fn operate(&self, operation: Operate) -> Result<QueueSummary, Error> {

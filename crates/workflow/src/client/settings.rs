@@ -10,6 +10,7 @@ use netkernel::host::{self, Tasks};
 
 use crate::execution::busy_keys::BusyKeys;
 use crate::execution::definition::{Admission, Check, Definition, Function, Indexes, InitialView, InputType};
+use crate::execution::failure_log::FailureLog;
 use crate::execution::handover::Records;
 use crate::execution::retry::Retry;
 use crate::execution::runtime::{can_isolate, isolated};
@@ -134,6 +135,7 @@ impl Settings {
             resources: self.resources,
             store: store.clone(),
             process,
+            failures: FailureLog::default(),
             build: self
                 .build
                 .or_else(durable::build_of_program)

@@ -26,6 +26,7 @@ use crate::execution::scope::metric_name;
 use crate::execution::slots::{Slot, Slots};
 use crate::execution::step::Step;
 use crate::execution::trials::Seat;
+use crate::format::deaths::{Death, Deaths, Machine, Process};
 use crate::format::failure::{Again, Failure};
 use crate::format::journal::{Id, Sort};
 use crate::format::payload::{Payload, Recorded};
@@ -69,6 +70,13 @@ async fn attempt_until_done(
     (options, timeout): (Options, Duration),
     (work, mail): (Work<'_>, Option<Arc<dyn Mail>>),
 ) -> Recorded {
+    if options.task_limits.is_some() {
+        let reason = format!(
+            "`{}` is no task: remove its `lost_after`, `abandon_after` or `at_most_once`",
+            begin.name
+        );
+        return execution.stop(End::Paused(reason)).await;
+    }
     let retry = execution.retry_policy(options.retry);
     let is_blocking = begin.venue == Venue::Thread;
     let queue = &options.place.queue;
@@ -101,6 +109,7 @@ impl Attempts<'_, '_> {
                 PriorAttempt::Ended(outcome) => return Ok(outcome),
                 // Without a permit it has not begun.
                 PriorAttempt::Lost { died } => {
+                    let died = Box::pin(self.examine(died, &pending.attempts.deaths)).await;
                     return Err(self.wanted_permit(pending).unwrap_or(Report::Lost { died }));
                 }
                 PriorAttempt::NotBegun => {}
@@ -120,11 +129,20 @@ impl Attempts<'_, '_> {
         self.of_permitted_step(id, pending, number).await
     }
 
+    /// Looks for evidence that the step has not caused the death of its node.
+    async fn examine(&self, died: Option<(Process, Machine)>, deaths: &Deaths) -> Option<Death> {
+        let (process, machine) = died?;
+        let has_other_cause = deaths.has_witnesses()
+            && (deaths.machines() == [machine]
+                || deaths.has_met_outage(&handover::running_nodes(&self.execution.definition).await));
+        Some(Death { process, machine: Some(machine), hold_after: self.retry.hold_limit(), has_other_cause })
+    }
+
     async fn of_permitted_step(&self, id: &Id, pending: &Pending, number: u32) -> Attempted {
         let execution = self.execution;
         let definition = &execution.definition;
         let activity = &StopOnDrop(Arc::default()).0;
-        let seat = match pending.attempts.deaths.suspicion() {
+        let seat = match pending.attempts.deaths.suspicion(self.retry.hold_limit()) {
             Some(suspicion) => Some(Seat::take(definition.store.system(), suspicion).await),
             None => None,
         };
@@ -171,10 +189,17 @@ impl Attempts<'_, '_> {
     async fn record_beginning(&self, id: &Id, seat: Option<&Seat>, activity: &Arc<Activity>) {
         let definition = &self.execution.definition;
         let trial = seat.map(|seat| seat.trial(definition.process));
-        let has_thread = self.is_blocking && self.execution.lock().replay.features().threads;
+        let features = || self.execution.lock().replay.features();
+        let has_thread = self.is_blocking && features().threads;
         if trial.is_none() && !has_thread {
             return;
         }
+        let trial = match trial {
+            Some(trial) if trial.is_alone && features().fleets => {
+                Some((trial, Box::pin(handover::running_nodes(definition)).await))
+            }
+            trial => trial.map(|trial| (trial, Vec::new())),
+        };
         let node = definition.store.system().node().clone();
         let thread = has_thread.then(|| Thread { node, id: definition.records.add_thread(activity) });
         let (sender, turn) = oneshot::channel();
@@ -314,6 +339,8 @@ impl Attempts<'_, '_> {
     async fn judge(&self, id: &Id, pending: &Pending, failure: Failure) -> Report {
         let failures = pending.failures.saturating_add(1);
         let is_named = matches!(failure.again, Again::After(_));
+        let Execution { definition, key, .. } = &**self.execution;
+        definition.failures.write((&definition.name, key), &id.name, failures, None, &failure);
         match self.retry.judge(&failure, failures, pending.attempts.delays) {
             Verdict::Fail => Report::Done(Err(failure)),
             Verdict::Retry(delay) => Report::Failed { error: failure.to_string(), delay, is_named },

@@ -3,33 +3,22 @@
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
-use std::time::Duration;
 
+use futures_util::future::join_all;
 use genserver::trace;
 use netkernel::host;
 use serde::Serialize;
-use tokio::sync::Semaphore;
-use tokio::sync::mpsc::{self, error::TrySendError};
 
-use crate::execution::activity::{Activity, withdrawn};
+use crate::execution::emitter::Emitter;
 use crate::execution::runtime::{isolated, lower_priority_of_thread};
 use crate::execution::step::Step;
 use crate::format::failure::Failure;
-use crate::format::payload::Payload;
 
 /// One attempt of a [blocking step](crate::Workflow::blocking_step).
 pub struct BlockingStep {
     step: Arc<Step>,
     progress: Emitter,
 }
-
-/// Passes values of progress from an attempt's code to the task that stores them. The code waits while too many are on their way.
-#[derive(Debug, Clone)]
-pub struct Emitter(mpsc::Sender<Payload>);
-
-/// The other end of an [`Emitter`].
-#[derive(Debug)]
-pub struct Emitted(mpsc::Receiver<Payload>);
 
 impl BlockingStep {
     /// Call it often, and return its failure. Nothing else can end a thread.
@@ -74,8 +63,9 @@ pub(crate) async fn run<T: Send + 'static>(
     // The run may have found no thread, and have gone on.
     let thread = on_thread(move || blocking.check().and_then(|()| work(&blocking)));
     let mut stored = Ok(());
-    while let Some(value) = emitted.next().await {
-        stored = stored.and(step.append(Some(value)).await);
+    while let Some(values) = emitted.next().await {
+        let appended = join_all(values.into_iter().map(|value| step.append(Some(value)))).await;
+        stored = appended.into_iter().fold(stored, Result::and);
     }
     stored.and(thread.await)
 }
@@ -94,64 +84,8 @@ pub fn on_thread<T: Send + 'static>(
     async { thread.await?.unwrap_or_else(|panic| resume_unwind(panic)) }
 }
 
-impl Emitter {
-    /// Creates both ends.
-    #[must_use]
-    pub fn channel(is_blocking: bool) -> (Self, Emitted) {
-        // A simulation has one thread, so nothing is stored before blocking code has returned.
-        let capacity =
-            if is_blocking && host::has_simulated_clock() { Semaphore::MAX_PERMITS } else { UNSTORED_MAX };
-        let (sender, receiver) = mpsc::channel(capacity);
-        (Self(sender), Emitted(receiver))
-    }
-
-    /// Whether the next value would wait.
-    #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.0.capacity() == 0
-    }
-
-    /// # Errors
-    ///
-    /// The attempt has ended.
-    pub async fn send(&self, value: Payload) -> Result<(), Failure> {
-        self.0.send(value).await.map_err(|_| withdrawn())
-    }
-
-    /// # Errors
-    ///
-    /// The attempt must stop. A plain blocking send would not notice that.
-    pub fn send_blocking(&self, mut value: Payload, activity: &Activity) -> Result<(), Failure> {
-        loop {
-            activity.check()?;
-            match self.0.try_send(value) {
-                Ok(()) => return Ok(()),
-                Err(TrySendError::Closed(_)) => return Err(withdrawn()),
-                Err(TrySendError::Full(unsent)) => value = unsent,
-            }
-            std::thread::sleep(FULL_PAUSE);
-        }
-    }
-}
-
-impl Emitted {
-    /// `None` after the last value. It is cancel safe.
-    pub async fn next(&mut self) -> Option<Payload> {
-        self.0.recv().await
-    }
-
-    /// Rejects further values.
-    pub fn close(&mut self) {
-        self.0.close();
-    }
-}
-
 impl fmt::Debug for BlockingStep {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_tuple("BlockingStep").field(&self.step).finish()
     }
 }
-
-const UNSTORED_MAX: usize = 64;
-/// Some commits.
-const FULL_PAUSE: Duration = Duration::from_millis(10);

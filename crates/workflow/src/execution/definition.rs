@@ -17,6 +17,7 @@ use values::cbor::Form;
 use crate::execution::Execution;
 use crate::execution::activity::Activity;
 use crate::execution::busy_keys::BusyKeys;
+use crate::execution::failure_log::FailureLog;
 use crate::execution::handover::Records;
 use crate::execution::polling::locked;
 use crate::execution::retry::Retry;
@@ -111,6 +112,7 @@ pub(crate) struct Definition {
     pub(crate) records: Arc<Records>,
     pub(crate) busy_keys: BusyKeys,
     pub(crate) wave: Wave,
+    pub(crate) failures: FailureLog,
     /// The hashes of the warnings that are in the log.
     pub(crate) logged: Mutex<BTreeSet<u64>>,
 }

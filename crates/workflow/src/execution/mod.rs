@@ -7,6 +7,8 @@ pub(crate) mod busy_keys;
 pub(crate) mod check;
 pub(crate) mod definition;
 pub(crate) mod driver;
+pub(crate) mod emitter;
+pub(crate) mod failure_log;
 pub(crate) mod handover;
 pub(crate) mod perform;
 pub(crate) mod polling;

@@ -12,6 +12,7 @@ use crate::execution::Execution;
 use crate::execution::polling::{Asked, locked};
 use crate::execution::report::Report;
 use crate::execution::retry::Retry;
+use crate::format::fleet::TaskLimits;
 use crate::format::journal::Id;
 use crate::format::payload::Recorded;
 use crate::format::pending::Pending;
@@ -26,6 +27,8 @@ pub(crate) struct Options {
     pub(crate) is_uncancellable: bool,
     /// Its queue is empty if it has none.
     pub(crate) place: Place,
+    /// Few operations have them.
+    pub(crate) task_limits: Option<Box<TaskLimits>>,
 }
 
 /// An operation that has begun. It is withdrawn when the function drops it.

@@ -5,10 +5,10 @@ use std::time::Duration;
 use durable::{Committed, PreparedCall, Value};
 use tokio::sync::oneshot;
 
-use crate::format::deaths::{Process, Trial};
+use crate::format::deaths::{Death, Process, Trial};
 use crate::format::payload::{BYTES_MAX, Recorded};
 use crate::format::pending::Thread;
-use crate::format::task::TaskCall;
+use crate::format::task::TaskRequest;
 use crate::format::ticket::Place;
 use crate::format::wire::{RunAddr, Signal, Start};
 use crate::replay::Withdrawal;
@@ -26,15 +26,15 @@ pub(crate) enum Report {
     },
     /// An earlier leader may have begun its attempt, and has no outcome.
     Lost {
-        /// Its process, if that is gone.
-        died: Option<Process>,
+        /// If its process is gone.
+        died: Option<Death>,
     },
-    /// A trial or a blocking attempt begins when this is committed.
-    Begins(Option<Trial>, Option<Thread>, oneshot::Sender<Committed>),
+    /// A trial with its witnesses, or a blocking attempt, begins when this is committed.
+    Begins(Option<(Trial, Vec<Process>)>, Option<Thread>, oneshot::Sender<Committed>),
     /// If the process of its attempt ends from now on, that is not its fault.
     Excused,
     /// It needs a worker.
-    Task(Place, Box<TaskCall>),
+    Task(Box<TaskRequest>),
     /// Its attempt still runs on another node.
     Continued,
     /// It needs a permit.
@@ -79,7 +79,7 @@ impl Report {
                 Self::Done(Err(failure)) => failure.message().len(),
                 Self::Progress(Some((_, bytes)), _) => *bytes,
                 Self::Call(call) => call.bytes(),
-                Self::Task(_, call) => call.input.len(),
+                Self::Task(request) => request.call.input.len(),
                 _ => 0,
             }
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use netkernel::host;
 
+use crate::format::deaths::HoldAfter;
 use crate::format::failure::{Again, Failure};
 use crate::format::task::StoredRetry;
 
@@ -22,6 +23,7 @@ pub struct Retry {
     longest: Duration,
     attempts: u32,
     pauses: bool,
+    hold_after: HoldAfter,
 }
 
 /// What follows a failed attempt.
@@ -34,7 +36,13 @@ pub(crate) enum Verdict {
 
 impl Default for Retry {
     fn default() -> Self {
-        Self { first: Duration::from_secs(1), longest: Duration::from_secs(600), attempts: 100, pauses: true }
+        Self {
+            first: Duration::from_secs(1),
+            longest: Duration::from_secs(600),
+            attempts: 100,
+            pauses: true,
+            hold_after: HoldAfter::default(),
+        }
     }
 }
 
@@ -58,13 +66,39 @@ impl Retry {
         Self { attempts: attempts.max(1), pauses: true, ..self }
     }
 
+    /// After this many lost attempts, a step or task is *held back* as their cause, and its run is paused. Default 3.
+    ///
+    /// An attempt is lost if its process dies, or if it is [abandoned](crate::Operation::abandon_after). That is no failure. Before the
+    /// last attempt, the operations that have died together take turns, which finds the cause. With a limit of 1 all of them are held back.
+    #[must_use]
+    pub fn hold_after(self, lost_attempts: u32) -> Self {
+        Self { hold_after: HoldAfter(lost_attempts.max(1)), ..self }
+    }
+
+    /// No number of lost attempts holds it back. That suits spot machines. An input that ends its process does so until its run is cancelled.
+    #[must_use]
+    pub fn never_hold(self) -> Self {
+        self.hold_after(u32::MAX)
+    }
+
+    pub(crate) fn hold_limit(self) -> HoldAfter {
+        self.hold_after
+    }
+
+    /// How many further failures would fail the operation, or pause its run. `delays` of the `failures` have named their own delay.
+    pub(crate) fn attempts_left(self, failures: u32, delays: u32) -> u32 {
+        let used = if self.pauses { failures.saturating_sub(delays) % self.attempts } else { failures };
+        self.attempts.saturating_sub(used).max(1)
+    }
+
+    /// A task stores its limit of lost attempts apart.
     pub(crate) fn stored(self) -> StoredRetry {
-        let Self { first, longest, attempts, pauses } = self;
+        let Self { first, longest, attempts, pauses, .. } = self;
         StoredRetry { first, longest, attempts, pauses }
     }
 
     pub(crate) fn of(StoredRetry { first, longest, attempts, pauses }: StoredRetry) -> Self {
-        Self { first, longest, attempts, pauses }
+        Self { first, longest, attempts, pauses, ..Self::default() }
     }
 
     /// It pauses the run in place of failing.

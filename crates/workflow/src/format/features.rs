@@ -60,6 +60,8 @@ pub(crate) struct Features {
     pub(crate) tasks: bool,
     /// A run keeps its view.
     pub(crate) views: bool,
+    /// Runs and queues keep [what they learn about workers](super::fleet), and where processes have died. Tasks may have large values.
+    pub(crate) fleets: bool,
 }
 
 impl Features {
@@ -74,8 +76,9 @@ impl Features {
     }
 
     fn new(mut has_version: impl FnMut(u32) -> bool) -> Self {
-        let version_3 = has_version(3);
-        let version_4 = has_version(4);
+        let version_5 = has_version(5);
+        let version_4 = version_5 || has_version(4);
+        let version_3 = version_4 || has_version(3);
         Self {
             readable_values: version_3,
             marks: version_3,
@@ -103,6 +106,7 @@ impl Features {
             threads: version_4,
             tasks: version_4,
             views: version_4,
+            fleets: version_5,
         }
     }
 

@@ -13,6 +13,7 @@ use values::json::exact::{self, Narrowing};
 
 use crate::format::error::Error;
 use crate::format::failure::Failure;
+use crate::format::outline::Outline;
 
 /// An input, result or signal, with its field names. It is displayed as JSON.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +111,7 @@ impl Payload {
 
     /// Fails unless it is a `T` with all its digits.
     pub(crate) fn check_exact<T: Serialize + DeserializeOwned>(&self, system: &System) -> Result<(), Error> {
-        if Self::unlimited(&self.decode_in::<T>(system)?, self.form())? == *self {
+        if self.is_same_as(&Self::unlimited(&self.decode_in::<T>(system)?, self.form())?) {
             return Ok(());
         }
         let rewrite = |json: &str| Self::rewritten::<T>(json, system);
@@ -121,7 +122,7 @@ impl Payload {
     /// Reads it as a `T` that has all its digits and fields.
     pub(crate) fn decode_whole<T: Serialize + DeserializeOwned>(&self, system: &System) -> Result<T, Error> {
         let value = self.decode_in(system)?;
-        if Self::unlimited(&value, self.form())? == *self {
+        if self.is_same_as(&Self::unlimited(&value, self.form())?) {
             return Ok(value);
         }
         self.check_exact::<T>(system)?;
@@ -129,6 +130,23 @@ impl Payload {
             Some(field) => Err(Error::Unreadable { reason: format!("unknown field `{field}`") }),
             None => Ok(value),
         }
+    }
+
+    /// It may miss two spellings of one value. For a large one it knows more of them, because the exact comparison takes much memory.
+    fn is_same_as(&self, other: &Self) -> bool {
+        self == other
+            || (self.is_large()
+                && matches!([self, other].map(Self::decode::<Outline>), [Ok(one), Ok(other)] if one == other))
+    }
+
+    /// Whether it is stored in parts.
+    pub(crate) fn is_large(&self) -> bool {
+        self.len() > BYTES_MAX
+    }
+
+    /// Of its bytes.
+    pub(crate) fn checksum(&self, seed: u64) -> u64 {
+        xxhash_rust::xxh3::xxh3_64_with_seed(&self.0, seed)
     }
 
     fn rewritten<T: Serialize + DeserializeOwned>(json: &str, system: &System) -> Option<String> {
@@ -247,6 +265,6 @@ impl fmt::Debug for Payload {
 
 /// A quarter of what a turn may write, which also holds the run's state and its unread signals.
 pub(crate) const BYTES_MAX: usize = 256 << 10;
-/// The result of a step is stored over several turns.
+/// The result of a step, and the input or result of a task, is stored over several turns.
 pub(crate) const STEP_BYTES_MAX: usize = 16 << 20;
-const PART_BYTES: usize = BYTES_MAX;
+pub(crate) const PART_BYTES: usize = BYTES_MAX;

@@ -7,6 +7,7 @@ use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::format::deaths::Deaths;
+use crate::format::fleet::{SilentAttempt, TaskLimits, TaskRecord};
 use crate::format::journal::{Id, Past, Sort, milliseconds};
 use crate::format::mark::{Mark, is_default};
 use crate::format::policy::Policy;
@@ -108,6 +109,9 @@ pub(crate) struct Attempts {
     pub(crate) task: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) runner: Option<Runner>,
+    /// Few tasks have one. It needs version 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) record: Option<Box<TaskRecord>>,
 }
 
 /// Where an attempt runs that does not end when the function drops it.
@@ -132,6 +136,24 @@ enum SentCall {
     Sent(u64),
     Answered(Answered),
     Lost,
+}
+
+impl Attempts {
+    pub(crate) fn limits(&self) -> TaskLimits {
+        self.record.as_ref().map(|record| record.limits).unwrap_or_default()
+    }
+
+    pub(crate) fn silent(&self) -> Option<&SilentAttempt> {
+        self.record.as_ref()?.silent.as_ref()
+    }
+
+    pub(crate) fn take_silent(&mut self) -> Option<SilentAttempt> {
+        self.record.as_mut()?.silent.take()
+    }
+
+    pub(crate) fn has_ticket(&self, id: u64) -> bool {
+        self.ticket.as_ref().is_some_and(|ticket| ticket.id == id)
+    }
 }
 
 impl Pending {
@@ -166,6 +188,12 @@ impl Pending {
             State::Queued(ticket) => Some(&ticket.queue),
             _ => None,
         }
+    }
+
+    /// Its tenant, while it waits in a queue or holds a permit.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&str> {
+        self.attempts.ticket.as_ref().map(|ticket| ticket.tenant.as_str())
     }
 
     /// The name of the worker that runs its task.

@@ -73,6 +73,9 @@ pub struct Summary {
     /// The [queue](crate::Kind::queue) for whose permit the whole run waits.
     #[serde(default)]
     pub queue: Option<String>,
+    /// Its tenant in the queue of its kind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// The schedule or parent that must let it go on after a resume or a pause, as `kind/key` of the durable store.
     #[serde(default)]
     pub awaited_run: Option<String>,

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::format::error::Error;
 use crate::format::failure::shortened;
+use crate::format::outline::Outline;
 use crate::format::payload::Payload;
 
 /// What an operation acts on: the keys of a call, or the input of a step or child.
@@ -33,6 +34,9 @@ pub(crate) struct Target {
     /// Of an input: which of its values belong to one element, and the position of each value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     layout: Option<(u32, u32)>,
+    /// It is that of the [outline](Outline) of a large input.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_outline: bool,
     /// The parts that are too many to store.
     #[serde(skip)]
     further_parts: Vec<Part>,
@@ -108,6 +112,12 @@ impl Target {
         })
     }
 
+    /// Like [`input`](Self::input), for the input of a task that is stored in parts.
+    pub(crate) fn large_input(task: &str, input: &Payload) -> Result<Self, Error> {
+        let Outline(outline) = input.decode()?;
+        Ok(Self { is_outline: true, ..Self::input(Some(task), &outline)? })
+    }
+
     /// Without the hashes that release 0.1.4 lacks.
     pub(crate) fn for_older_journal(self) -> Self {
         Self { exact: None, layout: None, ..self }
@@ -120,6 +130,10 @@ impl Target {
         is_same_build: bool,
         result: Option<&Payload>,
     ) -> Option<Mismatch> {
+        // A deploy has moved the input across the limit, or an earlier version of the store has refused it.
+        if self.is_outline != new.is_outline && (!is_same_build || (new.is_outline && result.is_none())) {
+            return None;
+        }
         if self.whole != new.whole {
             let has_other_fields = !is_same_build && self.shape != new.shape;
             return if has_other_fields {
@@ -208,6 +222,7 @@ impl Parts {
             arguments: 0,
             exact: None,
             layout: None,
+            is_outline: false,
             further_parts: parts.collect(),
         }
     }

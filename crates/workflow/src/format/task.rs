@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use crate::format::deaths::{Suspicion, Trial};
 use crate::format::error::Error;
 use crate::format::failure::{Again, Failure};
+use crate::format::fleet::TaskLimits;
 use crate::format::journal::Nonce;
 use crate::format::payload::Payload;
-use crate::format::ticket::Ticket;
+use crate::format::ticket::{Place, TENANT_BYTES_MAX, Ticket};
 use crate::format::wire::KIND_PREFIX;
 
 /// A kind of tasks is the queue with this before its name.
@@ -27,6 +28,15 @@ pub(crate) struct TaskCall {
     pub(crate) is_key_used: bool,
     pub(crate) timeout: Duration,
     pub(crate) retry: StoredRetry,
+}
+
+/// From a function to its run: a task needs a worker.
+pub(crate) struct TaskRequest {
+    pub(crate) place: Place,
+    pub(crate) call: TaskCall,
+    pub(crate) limits: TaskLimits,
+    /// With its id. The call then has no input.
+    pub(crate) large_input: Option<(u64, Payload)>,
 }
 
 /// The fields of a [`Retry`](crate::Retry).
@@ -66,7 +76,7 @@ pub struct Load {
     pub slots: u32,
     /// How many of its attempts have ignored a timeout or a cancellation for a while.
     pub overdue: u32,
-    /// One of the tickets that have waited a while for their trials.
+    /// One of the tickets that have waited a while for their trials, or for slots.
     pub awaiting_trial: Option<u64>,
     /// Where it is in its life.
     pub phase: WorkerPhase,
@@ -94,13 +104,40 @@ pub struct News {
 }
 
 /// From a worker to a run. It may be repeated.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct BeginTask {
     pub(crate) offer: Offer,
     /// A random id of its [process](super::deaths::Process). A ticket begins under only one.
     pub(crate) claim: u64,
     pub(crate) worker: String,
     pub(crate) trial: Option<Trial>,
+}
+
+/// Like [`BeginTask`], from a worker that reads [`Details`]. A leader of release 0.1.5 rejects it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BeginAttempt(pub(crate) BeginTask);
+
+/// What version 5 of the store adds to an [`Assignment`].
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Details {
+    /// How many parts of a large input the worker must read.
+    pub input_parts: u64,
+    pub(crate) has_checkpoint: bool,
+    /// For how long the attempt may ignore a request to stop.
+    pub abandon_after: Option<Duration>,
+}
+
+/// From a worker to a run. The reply is `None` if the attempt is not current.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReadTaskValue {
+    pub(crate) offer: Offer,
+    pub(crate) value: TaskValue,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum TaskValue {
+    InputPart(u64),
+    Checkpoint,
 }
 
 /// A run's answer to a worker that wants to begin.
@@ -128,6 +165,12 @@ pub struct Assignment {
     pub first_value: u64,
     /// That of its run.
     pub trace: Bytes,
+    /// Without them, the run's leader may only know the updates and outcomes of release 0.1.5.
+    #[serde(skip)]
+    pub details: Option<Details>,
+    /// The last value of progress of the earlier attempts, once the worker has read it.
+    #[serde(skip)]
+    pub checkpoint: Option<Payload>,
 }
 
 /// From a worker to a run, during an attempt. It may be repeated.
@@ -147,6 +190,10 @@ pub enum Update {
     Value(u64, Payload),
     /// If the worker ends from now on, that is not the task's fault.
     Excused,
+    /// Values of progress, with the number of the first.
+    Values(u64, Vec<Payload>),
+    /// A part of a large result, with its number.
+    ResultPart(u64, Bytes),
 }
 
 /// Whether a run still needs an attempt.
@@ -154,7 +201,7 @@ pub enum Update {
 pub enum Demand {
     /// It waits for this attempt.
     Current,
-    /// It has counted the attempt as lost, but would take its success.
+    /// It has counted the attempt as lost, but would take its success. Only below version 5 of the store.
     Superseded,
     /// The attempt must stop.
     Withdrawn,
@@ -176,11 +223,21 @@ pub(crate) enum TaskOutcome {
     Failed(Failure, Again),
     /// The worker has not begun it, or has stopped it.
     Returned,
+    /// It has succeeded, and has sent the parts of a result with this checksum.
+    Uploaded(u64),
+    /// Its code does not stop, and the program has chosen not to wait for that.
+    Abandoned,
 }
 
 /// From a queue to a run: no worker has this ticket any more.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WorkerGone {
+    pub(crate) ticket: u64,
+}
+
+/// From a queue to a run: the worker of this ticket is silent, and only the task's own limit keeps it from counting as lost.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct WorkerSilent {
     pub(crate) ticket: u64,
 }
 
@@ -200,7 +257,16 @@ impl Offer {
     /// Whether it can be an offer of this kind of tasks.
     #[must_use]
     pub fn is_for(&self, task: &str) -> bool {
-        self.ticket.queue.strip_prefix(TASK_PREFIX) == Some(task) && self.run.starts_with(KIND_PREFIX)
+        self.ticket.queue.strip_prefix(TASK_PREFIX) == Some(task)
+            && self.run.starts_with(KIND_PREFIX)
+            && self.ticket.tenant.len() <= TENANT_BYTES_MAX
+    }
+
+    /// Whether both are for attempts of one task.
+    pub(crate) fn has_task_of(&self, other: &Self) -> bool {
+        self.ticket.since_ms == other.ticket.since_ms
+            && self.operation == other.operation
+            && self.run == other.run
     }
 
     /// The name of the operation.
@@ -220,7 +286,7 @@ impl Assignment {
     /// Leaves only what an update or an outcome needs.
     #[must_use]
     pub fn without_input(self) -> Self {
-        Self { input: Payload::unit(), trace: Bytes::new(), ..self }
+        Self { input: Payload::unit(), trace: Bytes::new(), checkpoint: None, ..self }
     }
 
     /// As [`Step::idempotency_key`](crate::Step::idempotency_key).
@@ -250,6 +316,22 @@ impl Request for BeginTask {
     type Reply = Permission;
 }
 
+impl Wire for BeginAttempt {
+    const TAG: &'static str = "workflow.begin_attempt";
+}
+
+impl Request for BeginAttempt {
+    type Reply = (Permission, Option<Details>);
+}
+
+impl Wire for ReadTaskValue {
+    const TAG: &'static str = "workflow.read_task_value";
+}
+
+impl Request for ReadTaskValue {
+    type Reply = Option<Bytes>;
+}
+
 impl Wire for UpdateTask {
     const TAG: &'static str = "workflow.update_task";
 }
@@ -264,6 +346,10 @@ impl Wire for FinishTask {
 
 impl Request for FinishTask {
     type Reply = ();
+}
+
+impl Wire for WorkerSilent {
+    const TAG: &'static str = "workflow.worker_silent";
 }
 
 impl Wire for WorkerGone {

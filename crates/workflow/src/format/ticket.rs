@@ -48,4 +48,4 @@ pub(crate) fn tenant_name(tenant: &str) -> String {
     }
 }
 
-const TENANT_BYTES_MAX: usize = 100;
+pub(crate) const TENANT_BYTES_MAX: usize = 100;

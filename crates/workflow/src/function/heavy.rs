@@ -15,11 +15,12 @@ use crate::execution::perform::{Options, perform};
 use crate::execution::report::Report;
 use crate::format::error::Error;
 use crate::format::failure::Failure;
+use crate::format::fleet::TaskLimits;
 use crate::format::journal::{Id, Sort};
-use crate::format::payload::{Payload, Recorded};
+use crate::format::payload::{BYTES_MAX, Payload, Recorded, STEP_BYTES_MAX};
 use crate::format::pending::Pending;
 use crate::format::target::Target;
-use crate::format::task::TaskCall;
+use crate::format::task::{TaskCall, TaskRequest};
 use crate::function::operation::Operation;
 use crate::names::Task;
 use crate::replay::{Begin, Venue};
@@ -62,10 +63,10 @@ impl Workflow {
         })
     }
 
-    /// A [step](Self::step) whose code runs on a worker, **at least once**. Its input and its result have at most 256 KiB each.
+    /// A [step](Self::step) whose code runs on a worker, **at least once**. Its input and its result have at most 16 MiB each.
     ///
-    /// It waits in the queue of its [`Task`], under its [tenant](Operation::tenant) and [priority](Operation::priority). The run takes
-    /// no memory until it has the result. The [timeout](Operation::timeout) counts from when a worker begins.
+    /// It waits in the queue of its [`Task`], under its [tenant](Operation::tenant) and [priority](Operation::priority). The function leaves
+    /// memory until it has the result. The [timeout](Operation::timeout) counts from when a worker begins.
     ///
     /// If the run is cancelled or drops the task, it begins no operation and does not end until the worker has stopped it, or is lost.
     ///
@@ -86,19 +87,27 @@ impl Workflow {
         let name = name.into();
         let task_name = task.name();
         let queue = task.queue();
-        let target = Target::input(Some(task_name), input);
-        let input = Payload::read_back(input, Form::Readable, self.execution.definition.store.system());
+        let system = self.execution.definition.store.system();
+        let encoded = Payload::read_back_within(input, (Form::Readable, self.task_bytes_max()), system);
+        let target = match &encoded {
+            Ok(encoded) if encoded.is_large() => Target::large_input(task_name, encoded),
+            _ => Target::input(Some(task_name), input),
+        };
         let start = move |options, chosen: Option<Result<Target, Error>>| -> BoxFuture<'a, _> {
             Box::pin(async move {
                 let context = || format!("the input of `{name}` cannot be recorded");
                 let target = Some(self.or_pause(chosen.unwrap_or(target), context).await);
                 let begin = Begin { target, ..Begin::new(name.clone(), Sort::Step) };
                 let mocked = self.mocked(&begin, type_name::<O>(), Some(task_name));
-                let recorded = self.perform_task(begin, queue, options, input, mocked).await;
+                let recorded = self.perform_task(begin, queue, options, encoded, mocked).await;
                 self.read(&name, recorded).await
             })
         };
         Operation::new(&self.execution.polls, Box::new(start))
+    }
+
+    fn task_bytes_max(&self) -> usize {
+        if self.execution.lock().replay.features().fleets { STEP_BYTES_MAX } else { BYTES_MAX }
     }
 
     async fn perform_task<'a>(
@@ -117,7 +126,11 @@ impl Workflow {
             );
             return self.pause(reason).await;
         }
-        let retry = execution.retry_policy(options.retry).stored();
+        let retry = execution.retry_policy(options.retry);
+        let limits = options.task_limits.take().map(|limits| *limits).unwrap_or_default();
+        let limits = TaskLimits { hold_after: retry.hold_limit(), ..limits };
+        let retry = if limits.is_at_most_once { retry.fail_after(1) } else { retry };
+        options.retry = Some(retry);
         let timeout = options.timeout.unwrap_or(execution.definition.step_timeout);
         // An input that cannot be sent fails a mocked task too.
         if let Some(work) = mocked.filter(|_| input.is_ok()) {
@@ -129,9 +142,19 @@ impl Workflow {
             let report = match input.clone() {
                 Ok(input) => {
                     let idempotency_key = id.nonce(execution.nonce);
+                    let (input, large_input) = match input.is_large() {
+                        true => (Payload::unit(), Some((input.checksum(idempotency_key[0]), input))),
+                        false => (input, None),
+                    };
+                    let is_key_used = id.past.is_used;
                     let call =
-                        TaskCall { input, idempotency_key, is_key_used: id.past.is_used, timeout, retry };
-                    Report::Task(options.place.clone(), Box::new(call))
+                        TaskCall { input, idempotency_key, is_key_used, timeout, retry: retry.stored() };
+                    Report::Task(Box::new(TaskRequest {
+                        place: options.place.clone(),
+                        call,
+                        limits,
+                        large_input,
+                    }))
                 }
                 Err(error) => Report::Done(Err(Failure::refused(format_args!(
                     "the input of `{}` cannot be sent: {error}",

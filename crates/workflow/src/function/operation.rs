@@ -13,6 +13,7 @@ use crate::execution::polling::{Asked, Polls};
 use crate::execution::retry::Retry;
 use crate::format::error::Error;
 use crate::format::failure::Failure;
+use crate::format::fleet::TaskLimits;
 use crate::format::target::Target;
 use crate::names::Queue;
 
@@ -95,7 +96,7 @@ impl<'a, T> Operation<'a, T> {
         self
     }
 
-    /// Whose turn it takes in its [queue](Self::queue). Tenants are served in rotation, and each within its own limits.
+    /// Whose turn it takes in its [queue](Self::queue). A free permit goes to the tenant that holds the fewest, within its own limits.
     pub fn tenant(mut self, tenant: impl AsRef<str>) -> Self {
         self.options.place.set_tenant(tenant.as_ref());
         self
@@ -105,6 +106,35 @@ impl<'a, T> Operation<'a, T> {
     pub fn priority(mut self, priority: i32) -> Self {
         self.options.place.priority = priority;
         self
+    }
+
+    /// For a [task](crate::Workflow::task): its worker counts as lost after this much silence. Default 10 seconds, and at least 5.
+    ///
+    /// Choose a longer time if a second attempt costs more than the wait.
+    pub fn lost_after(mut self, silence: Duration) -> Self {
+        self.task_limits().lost_after = Some(silence);
+        self
+    }
+
+    /// For a [task](crate::Workflow::task): an attempt that still runs this long after its timeout is abandoned, and counts as lost.
+    ///
+    /// **A retry or an undo action then runs beside it.** It keeps its slot until its code returns, and its worker gets no retry of this task.
+    /// By default the run waits for it without a limit.
+    pub fn abandon_after(mut self, grace: Duration) -> Self {
+        self.task_limits().abandon_after = Some(grace);
+        self
+    }
+
+    /// For a [task](crate::Workflow::task): it has only one attempt. If that fails or is lost, the function gets a failure.
+    ///
+    /// A lost attempt may have had its effect. A [resume](crate::Run::resume) or a restored backup can run the task again.
+    pub fn at_most_once(mut self) -> Self {
+        self.task_limits().is_at_most_once = true;
+        self
+    }
+
+    fn task_limits(&mut self) -> &mut TaskLimits {
+        self.options.task_limits.get_or_insert_default()
     }
 }
 

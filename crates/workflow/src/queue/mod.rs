@@ -13,6 +13,9 @@ mod limits;
 mod listener;
 mod roster;
 mod server;
+mod summary;
+
+use std::time::Duration;
 
 use durable::{Caller, DurableAddr};
 use genserver::{Request, Wire};
@@ -20,10 +23,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::limits::{Limits, Rate};
 pub(crate) use self::listener::Listener;
-pub use self::roster::{TaskSummary, WorkerSummary};
 pub(crate) use self::server::retired::Retired;
 pub(crate) use self::server::{AUDIT, QueueServer, kind};
+pub use self::summary::{Bottleneck, Permit, QueueSummary, TaskSummary, TenantSummary, WorkerSummary};
 use crate::format::error::Error;
+use crate::format::fleet::{Evidence, Needs};
 use crate::format::payload::Payload;
 use crate::format::ticket::Ticket;
 use crate::server::Server;
@@ -31,64 +35,6 @@ use crate::server::survey::{Declaration, Declarations};
 
 /// A queue is stored as the durable kind with this before its name.
 pub const QUEUE_PREFIX: &str = "workflow-queue:";
-
-/// A queue, from [`QueueHandle::describe`](crate::QueueHandle::describe).
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct QueueSummary {
-    /// Those that apply.
-    pub limits: Limits,
-    /// Those of the program.
-    pub declared: Limits,
-    /// Whether it grants no permits.
-    pub is_paused: bool,
-    /// How many permits are held.
-    pub running: u64,
-    /// How many attempts or runs wait for one.
-    pub waiting: u64,
-    /// How many it has ever granted.
-    pub granted: u64,
-    /// The first 100 tenants by name that hold a permit, wait for one, or have limits of their own.
-    pub tenants: Vec<TenantSummary>,
-    /// Up to 100 of the permits that are held.
-    pub permits: Vec<Permit>,
-    /// For a kind of [tasks](crate::names::Task).
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tasks: Option<TaskSummary>,
-}
-
-/// One tenant of a queue.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct TenantSummary {
-    /// It is empty for operations without a tenant.
-    pub name: String,
-    /// How many permits it holds.
-    pub running: u64,
-    /// How many of its attempts or runs wait.
-    pub waiting: u64,
-    /// The most permits that it may hold.
-    pub concurrency: Option<u32>,
-    /// How often it may get one.
-    pub rate: Option<Rate>,
-}
-
-/// A permit that is held.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct Permit {
-    /// Its run, as `kind/key` of the durable store.
-    pub run: String,
-    /// Its operation. `None` if it admits the whole run.
-    pub operation: Option<String>,
-    /// Its tenant.
-    pub tenant: String,
-    /// When it was granted, in milliseconds since 1970.
-    pub granted_ms: u64,
-}
 
 /// It may be repeated while the run has the ticket.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -102,6 +48,21 @@ pub(crate) struct Want {
 /// Like [`Want`], for a task. A worker gets the grant.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WantWorker(pub(crate) Want);
+
+/// Like [`WantWorker`], for a task with limits or a past. It and the next two need version 5 of the store.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct WantWorkerWith(pub(crate) Want, pub(crate) Needs);
+
+/// A worker runs the attempt of this ticket, which the queue may have taken from it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Reinstate {
+    pub(crate) want: Want,
+    pub(crate) lost_after: Option<Duration>,
+}
+
+/// Like [`Release`], for a task whose attempt has ended.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Settle(pub(crate) Ticket, pub(crate) Evidence);
 
 /// The workers must stop these tasks. Each keeps its permit until the run releases that, or until its worker is lost.
 #[derive(Debug, Serialize, Deserialize)]
@@ -128,7 +89,13 @@ pub(crate) enum Operate {
     SetPaused(bool),
     /// For all, or for one tenant. `None` resets them.
     SetLimits(Option<String>, Option<Limits>),
+    /// For the name of a worker or of its machine.
+    SetExcluded(String, bool),
 }
+
+/// Asks what this tenant waits for.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Explain(pub(crate) String);
 
 pub(crate) fn address(store: &Caller, queue: &str) -> DurableAddr<QueueServer> {
     store.kind(&[QUEUE_PREFIX, queue].concat()).key(KEY)
@@ -146,6 +113,26 @@ impl Wire for Want {
 
 impl Wire for WantWorker {
     const TAG: &'static str = "workflow.want_worker";
+}
+
+impl Wire for WantWorkerWith {
+    const TAG: &'static str = "workflow.want_worker_with";
+}
+
+impl Wire for Reinstate {
+    const TAG: &'static str = "workflow.reinstate";
+}
+
+impl Wire for Settle {
+    const TAG: &'static str = "workflow.settle";
+}
+
+impl Wire for Explain {
+    const TAG: &'static str = "workflow.explain_queue";
+}
+
+impl Request for Explain {
+    type Reply = Option<Bottleneck>;
 }
 
 impl Wire for Recall {

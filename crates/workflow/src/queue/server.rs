@@ -2,8 +2,10 @@
 
 mod operating;
 pub(super) mod retired;
+mod search;
 mod workers;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use durable::{DurableAddr, DurableCx, Map};
@@ -12,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use self::workers::{TaskStage, Workers};
 use super::limits::{Limits, Meter};
-use super::{Grant, Operate, Recall, Release, Want, WantWorker};
+use super::{Explain, Grant, Operate, Recall, Reinstate, Release, Settle, Want, WantWorker, WantWorkerWith};
+use crate::format::fleet::Needs;
 use crate::format::journal::since_1970_ms;
 use crate::format::mark::is_default;
 use crate::format::task::Poll;
@@ -30,7 +33,7 @@ pub(crate) struct QueueServer {
     /// By the id of a ticket, with the time of day of its grant.
     holders: Map<u64, (Claimant, u64)>,
     tenants: Map<String, Tenant>,
-    /// The tenants that could get a permit, in the order in which they will.
+    /// The tenants that could get a permit, in the order in which they will: by urgency, and then by [rank](Tenant::rank).
     ready: Map<(Urgency, u64), String>,
     /// The tenants that wait for their own rates, by when that ends.
     cooling: Map<(u64, String), bool>,
@@ -56,6 +59,9 @@ pub(crate) struct QueueServer {
     /// The tasks that wait, by their arrival and the ids of their tickets. It exists from the first task on.
     #[serde(skip_serializing_if = "Option::is_none")]
     arrivals: Option<Map<(u64, u64), bool>>,
+    /// The workers and machines that get no tasks.
+    #[serde(skip_serializing_if = "is_default")]
+    excluded: BTreeSet<String>,
     /// If this node declares it as a kind of tasks.
     #[serde(skip)]
     workers: Option<Workers>,
@@ -69,6 +75,10 @@ struct Claimant {
     operation: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     task: Option<TaskStage>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    needs: Needs,
+    #[serde(default, skip_serializing_if = "is_default")]
+    is_reinstated: bool,
 }
 
 /// A ticket's tenant, urgency, time and id.
@@ -122,6 +132,8 @@ pub(crate) fn kind(limits: Limits) -> durable::Kind<QueueServer> {
         .runs_early::<Want>(QueueServer::may_run_early)
         .runs_early::<Release>(QueueServer::may_run_early)
         .runs_early::<WantWorker>(QueueServer::may_run_early)
+        .runs_early::<WantWorkerWith>(QueueServer::may_run_early)
+        .runs_early::<Settle>(QueueServer::may_run_early)
         .shares_turns()
         .trusted_types()
         .resource(limits)
@@ -165,7 +177,11 @@ impl QueueServer {
         let mut tenant = self.tenant(&name).await;
         // The usual case writes half as many rows.
         let is_first = self.ready.is_empty() && self.cooling.is_empty() && tenant.waiting == 0;
-        if is_first && self.obstacle(cx).is_none() && self.obstacle_of(&mut tenant).is_none() {
+        if is_first
+            && self.obstacle(cx).is_none()
+            && self.obstacle_of(&mut tenant).is_none()
+            && self.has_worker_for(&want)
+        {
             self.hold(want, &mut tenant, cx).await;
         } else {
             self.enqueue(want, &mut tenant).await;
@@ -232,19 +248,20 @@ impl QueueServer {
                 _ if self.ready.is_empty() => return None,
                 Some(Obstacle::Limit) => return None,
                 Some(Obstacle::Until(due_ms)) => return Some(due_ms),
-                None => self.serve_first(cx).await,
+                None => {
+                    let want = self.next_claimant().await?;
+                    self.serve_one(want, cx).await;
+                }
             }
         }
         Some(self.clock.now_ms)
     }
 
-    async fn serve_first(&mut self, cx: &mut Cx<Self>) {
-        let (_, name) = self.ready.range(..).take(1).await.pop().expect("a tenant is ready");
+    async fn serve_one(&mut self, want: Claimant, cx: &mut Cx<Self>) {
+        let name = want.ticket.tenant.clone();
         let mut tenant = self.tenant(&name).await;
         // Its limits may have been lowered since it was listed.
         if self.obstacle_of(&mut tenant).is_none() {
-            let (_, want) =
-                self.waiting.prefix(&name).take(1).await.pop().expect("a ready tenant has a ticket");
             self.dequeue(&want, &mut tenant).await;
             self.hold(want, &mut tenant, cx).await;
         }
@@ -303,18 +320,18 @@ impl QueueServer {
             None if tenant.waiting > 0 => {
                 let ((_, urgency, ..), _) =
                     self.waiting.prefix(&name).take(1).await.pop().expect("it has a ticket");
-                Standing::Ready(urgency, tenant.turn)
+                Standing::Ready(urgency, tenant.rank())
             }
             _ => Standing::Aside,
         };
         if standing != tenant.standing {
             match std::mem::replace(&mut tenant.standing, standing) {
-                Standing::Ready(urgency, turn) => _ = self.ready.remove(&(urgency, turn)).await,
+                Standing::Ready(urgency, rank) => _ = self.ready.remove(&(urgency, rank)).await,
                 Standing::Cooling(due_ms) => _ = self.cooling.remove(&(due_ms, name.clone())).await,
                 Standing::Aside => {}
             }
             match standing {
-                Standing::Ready(urgency, turn) => _ = self.ready.insert((urgency, turn), name.clone()).await,
+                Standing::Ready(urgency, rank) => _ = self.ready.insert((urgency, rank), name.clone()).await,
                 Standing::Cooling(due_ms) => _ = self.cooling.insert((due_ms, name.clone()), true).await,
                 Standing::Aside => {}
             }
@@ -374,6 +391,13 @@ enum Obstacle {
     Until(u64),
 }
 
+impl Tenant {
+    /// Sorts by the permits that it holds, and then by its turn. It is one number, so that earlier releases read the same rows.
+    fn rank(&self) -> u64 {
+        (self.running.min(u64::MAX >> TURN_BITS) << TURN_BITS) | (self.turn % (1 << TURN_BITS))
+    }
+}
+
 impl Clock {
     fn at(&self, time_of_day_ms: u64) -> u64 {
         self.now_ms + time_of_day_ms.saturating_sub(self.time_of_day_ms)
@@ -387,7 +411,7 @@ impl Clock {
 
 impl From<Want> for Claimant {
     fn from(Want { ticket, run, operation }: Want) -> Self {
-        Self { ticket, run, operation, task: None }
+        Self { ticket, run, operation, task: None, needs: Needs::default(), is_reinstated: false }
     }
 }
 
@@ -420,6 +444,7 @@ impl GenServer for QueueServer {
     fn routes(routes: &mut Routes<Self>) {
         routes.call::<Operate>().cast::<Want>().cast::<Release>().cast::<Alarm>();
         routes.call::<Poll>().cast::<WantWorker>().cast::<Recall>();
+        routes.call::<Explain>().cast::<WantWorkerWith>().cast::<Reinstate>().cast::<Settle>();
     }
 }
 
@@ -462,3 +487,5 @@ const AUDIT_PAGE_PAUSE: Duration = Duration::from_millis(100);
 /// The most grants or tenants of one handler.
 const ROWS_AT_ONCE: usize = 64;
 const SHOWN_MAX: usize = 100;
+/// They last a century at 5,000 grants a second, and leave room for a million permits of one tenant.
+const TURN_BITS: u32 = 44;

@@ -13,7 +13,9 @@ use crate::format::features::Features;
 use crate::format::links::Link;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::rewind::{Resume, Resumed};
-use crate::format::task::{BeginTask, FinishTask, UpdateTask, WorkerGone};
+use crate::format::task::{
+    BeginAttempt, BeginTask, FinishTask, ReadTaskValue, UpdateTask, WorkerGone, WorkerSilent,
+};
 use crate::format::wire::{
     Alarm, Await, CheckFields, ChildEnded, ChildRefused, Control, Describe, IfMatching, Launch, LiftHolds,
     Probe, Probed, ResumeInDetail, ReviewHolds, RunEnded, Signal, Start,
@@ -31,6 +33,7 @@ impl GenServer for Server {
         routes.call::<Control>().call::<IfMatching>().call::<Apply>().call::<Conclusion>();
         routes.call::<Resume>().call::<ResumeInDetail>();
         routes.call::<BeginTask>().call::<UpdateTask>().call::<FinishTask>().cast::<WorkerGone>();
+        routes.call::<BeginAttempt>().call::<ReadTaskValue>().cast::<WorkerSilent>();
         routes.cast::<ReviewHolds>().cast::<LiftHolds>();
         routes.cast::<Start>().cast::<Launch>().cast::<Signal>().cast::<Control>().cast::<Alarm>();
         routes

@@ -10,21 +10,23 @@ use netkernel::host;
 use super::turn::Turn;
 use super::{BY_STATUS, Server, definition};
 use crate::execution::definition::Definition;
-use crate::format::deaths::Process;
+use crate::format::deaths::Death;
 use crate::format::error::Error;
+use crate::format::features::Features;
 use crate::format::journal::Id;
 use crate::format::summary::Status;
 use crate::format::wire::{LiftHolds, ReviewHolds};
 
 impl Turn<'_> {
-    pub(super) fn count_death(&mut self, id: &Id, process: Process) {
+    pub(super) fn count_death(&mut self, id: &Id, death: Death) {
+        let death = Death { machine: death.machine.filter(|_| Features::of(self.cx).fleets), ..death };
         let definition = definition(self.cx);
         let now_ms = self.now_ms;
         // The timed pause for many losses would forget the attempts, and so their deaths.
         self.run.losses = self.run.losses.min(1);
         let pending = self.pending(id);
-        pending.attempts.deaths.add(process, &definition.build, now_ms);
-        if let Some(notice) = pending.attempts.deaths.notice() {
+        pending.attempts.deaths.add(death, &definition.build, now_ms);
+        if let Some(notice) = pending.attempts.deaths.notice(death.hold_after) {
             pending.last_error = Some(notice);
         }
         let explained = pending.attempts.deaths.take_explained();

@@ -55,6 +55,7 @@ use self::operations::{Operations, Spill};
 use self::phase::{Phase, Until};
 use self::resumes::HeldResume;
 use self::stopping::Stopping;
+use self::tasks::Unreported;
 pub(crate) use self::tasks::{ResultType, unusable_result};
 use crate::execution::definition::Definition;
 use crate::execution::handover::{Executor, Keeper};
@@ -202,6 +203,12 @@ struct Extras {
     /// It outlasts a restart, and the end of the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     view: Option<Payload>,
+    /// So do they. They need version 5 of the store.
+    #[serde(skip_serializing_if = "is_default")]
+    unreported: Unreported,
+    /// The last value of progress of each task, by operation, while a pending task has one. Likewise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    checkpoints: Option<Map<String, Payload>>,
 }
 
 /// The callers that wait for the run's end.
@@ -300,6 +307,7 @@ impl Server {
             warning: self.checks.warning.clone(),
             is_acceptable: self.is_acceptable() || self.lost_call().is_some(),
             queue: self.awaited_queue().map(str::to_owned),
+            tenant: self.extras.admission.as_ref().map(|ticket| ticket.tenant.clone()),
             awaited_run: self.awaited_starter().and_then(|(run, _)| run.key()).map(ToString::to_string),
             timetable: self.extras.timetable.as_deref().filter(|_| is_scheduled).cloned(),
             resumed: self.extras.resumed.clone(),
@@ -371,6 +379,8 @@ impl Extras {
             task_calls,
             stopping,
             view,
+            unreported,
+            checkpoints,
         } = self;
         let has_rows = spill.is_some() || !large.is_empty() || children.is_some() || task_calls.is_some();
         let has_links =
@@ -386,6 +396,8 @@ impl Extras {
             && commands.is_empty()
             && stopping.is_empty()
             && view.is_none()
+            && is_default(unreported)
+            && checkpoints.is_none()
     }
 }
 

@@ -10,7 +10,7 @@ use super::{definition, permits, typed};
 use crate::execution::report::Report;
 use crate::execution::retry::Retry;
 use crate::execution::scope::metric_name;
-use crate::format::deaths::Process;
+use crate::format::deaths::Death;
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
 use crate::format::features::Features;
@@ -29,9 +29,7 @@ impl Turn<'_> {
                 bytes += note.bytes();
                 self.append(note);
             } else if let Some((id, report)) = shared.reports.pop_front() {
-                let large = &mut self.run.extras.large;
-                if matches!(&report, Report::Done(Ok(value)) if !shared.replay.is_recorded(&id) && large.upload(value))
-                {
+                if !shared.replay.is_recorded(&id) && self.run.extras.large.upload(&report) {
                     bytes += BYTES_MAX;
                     shared.reports.push_front((id, report));
                     continue;
@@ -76,12 +74,15 @@ impl Turn<'_> {
             Report::Lost { died } => self.lose_attempt(id, "step", died),
             Report::Begins(trial, thread, turn) => {
                 let attempts = &mut self.pending(id).attempts;
-                attempts.deaths.begin_attempt(trial, now_ms);
+                let (trial, witnesses) = trial.unzip();
+                attempts.deaths.begin_attempt(trial, witnesses.unwrap_or_default(), now_ms);
+                // A deploy may have turned a task into a step.
+                attempts.take_silent();
                 attempts.runner = thread.map(Runner::Thread);
                 let _unless_the_step_was_dropped = turn.send(self.cx.committed());
             }
             Report::Excused => self.pending(id).attempts.deaths.excuse_attempt(),
-            Report::Task(place, call) => self.request_worker(id, place, &call),
+            Report::Task(request) => self.request_worker(id, *request),
             Report::Continued => {}
             Report::Want(place) => self.want(id, place),
             Report::Overdue(ticket) => {
@@ -153,11 +154,11 @@ impl Turn<'_> {
     }
 
     /// `series` is its name in metrics.
-    pub(super) fn lose_attempt(&mut self, id: &Id, series: &'static str, died: Option<Process>) {
-        if let Some(process) = died
+    pub(super) fn lose_attempt(&mut self, id: &Id, series: &'static str, died: Option<Death>) {
+        if let Some(death) = died
             && Features::of(self.cx).deaths
         {
-            self.count_death(id, process);
+            self.count_death(id, death);
         }
         let attempts = &mut self.discard_attempt(id).attempts;
         attempts.lost = attempts.lost.saturating_add(1);
@@ -189,7 +190,7 @@ impl Turn<'_> {
     }
 
     /// `None` is the mark of a new attempt.
-    pub(super) fn store_piece(&mut self, id: &Id, value: Option<durable::Value>) {
+    fn store_piece(&mut self, id: &Id, value: Option<durable::Value>) {
         let features = Features::of(self.cx);
         let pending = self.pending(id);
         pending.has_progress = true;
@@ -204,17 +205,25 @@ impl Turn<'_> {
         });
     }
 
-    /// An attempt has ended without a result. Below version 3 of the store only the next one tells the followers.
+    /// An attempt has ended without a result. One that may come back keeps its values until another begins.
     pub(super) fn discard_attempt(&mut self, id: &Id) -> &mut Pending {
         let pending = self.pending(id);
         pending.attempts.deaths.end_attempt();
         pending.attempts.ticket = None;
         pending.set_state(State::Ready);
+        if pending.attempts.silent().is_none() {
+            self.discard_values(id);
+        }
+        self.pending(id)
+    }
+
+    /// Notifies the followers that an operation's values so far do not count. Below version 3 of the store only its next attempt does.
+    pub(super) fn discard_values(&mut self, id: &Id) {
+        let pending = self.pending(id);
         if pending.has_progress && !pending.attempts.is_discarded && Features::of(self.cx).attempt_counts {
             self.run.emit(Progress::Restarted(id.name.clone()));
             self.pending(id).attempts.is_discarded = true;
         }
-        self.pending(id)
     }
 }
 

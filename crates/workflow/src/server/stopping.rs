@@ -16,6 +16,7 @@ use super::turn::Turn;
 use super::{Server, definition, now_ms};
 use crate::execution::activity::STOPS_WITHIN;
 use crate::execution::handover::stop_thread;
+use crate::format::features::Features;
 use crate::format::pending::{Runner, Thread};
 use crate::format::ticket::Ticket;
 use crate::format::wire::Alarm;
@@ -37,7 +38,7 @@ impl Stopping {
         }
     }
 
-    fn has_ticket(&self, id: u64) -> bool {
+    pub(super) fn has_ticket(&self, id: u64) -> bool {
         self.ticket().is_some_and(|ticket| ticket.id == id)
     }
 
@@ -59,15 +60,20 @@ impl Turn<'_> {
         let Some(runner) = attempts.runner.take() else { return };
         host::reached("a run waits for an attempt to stop");
         let ticket = attempts.ticket.take();
-        self.run.extras.stopping.push(match runner {
-            Runner::Worker { .. } => {
-                Stopping::Task(ticket.expect("a task keeps its ticket while a worker has it"))
+        let stopping = match runner {
+            Runner::Worker { claim, .. } => {
+                let ticket = ticket.expect("a task keeps its ticket while a worker has it");
+                if Features::of(self.cx).fleets {
+                    self.run.extras.unreported.add(ticket.id, claim);
+                }
+                Stopping::Task(ticket)
             }
             Runner::Thread(thread) => {
                 self.cx.remind(STOPPING, CHECK_PAUSE_MIN, Alarm::Stopping);
                 Stopping::Thread { thread, ticket, since_ms: self.now_ms }
             }
-        });
+        };
+        self.run.extras.stopping.push(stopping);
     }
 
     /// The function leaves memory, so nothing would take the results of its blocking steps.

@@ -53,6 +53,7 @@ impl Server {
         }
         self.release_missing(tickets, cx);
         self.recall_from(stopping_before, cx);
+        self.drop_task_values();
         self.write_spill(Features::of(cx));
         if let Some((execution, shared)) = execution.as_ref().zip(shared.as_deref_mut()) {
             self.dismiss_predecessors(shared, cx);

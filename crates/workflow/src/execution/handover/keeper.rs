@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use durable::Committed;
+use futures_util::future::join_all;
 use genserver::{
     Addr, CallError, Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, ReplyTo, Request, Routes,
     Stage, Wire,
@@ -21,7 +22,7 @@ use crate::execution::definition::Definition;
 use crate::execution::polling::locked;
 use crate::execution::report::Report;
 use crate::execution::step::Step;
-use crate::format::deaths::Process;
+use crate::format::deaths::{Machine, Process};
 use crate::format::failure::{Again, Failure};
 use crate::format::journal::Id;
 use crate::format::payload::{Payload, Recorded};
@@ -44,7 +45,7 @@ pub(crate) enum PriorAttempt {
     Ended(Recorded),
     /// One of them may have begun it, and has no outcome.
     Lost {
-        died: Option<Process>,
+        died: Option<(Process, Machine)>,
     },
 }
 
@@ -89,6 +90,10 @@ struct Dismiss {
 #[derive(Debug, Serialize, Deserialize)]
 struct StopThread(u64);
 
+/// Asks a node for its process. It needs version 5 of the store.
+#[derive(Debug, Serialize, Deserialize)]
+struct Identify;
+
 /// Follows the attempt to its end, if an earlier execution has it.
 pub(crate) async fn inherit(execution: &Arc<Execution>, id: &Id, pending: &Pending) -> PriorAttempt {
     let predecessors = execution.lock().tenure.as_ref().map(|tenure| tenure.predecessors.clone());
@@ -122,7 +127,11 @@ async fn follow(execution: &Arc<Execution>, executor: &Executor, id: &Id, pendin
         match ask(&keeper, &claim).await {
             ClaimReply::Unknown if !claim.waits => return PriorAttempt::NotBegun,
             ClaimReply::Unknown => return PriorAttempt::Lost { died: None },
-            ClaimReply::Gone => return PriorAttempt::Lost { died: Some(Process::of(*process)) },
+            ClaimReply::Gone => {
+                return PriorAttempt::Lost {
+                    died: Some((Process::of(*process), Machine::named(executor.0.as_str()))),
+                };
+            }
             ClaimReply::Failed(mut failure, again) => {
                 failure.again = again;
                 return PriorAttempt::Ended(Err(failure));
@@ -190,6 +199,15 @@ pub(crate) async fn stop_thread(definition: &Definition, Thread { node, id }: &T
     !matches!(reply, Ok(false) | Err(CallError::Overloaded))
 }
 
+/// The processes of the members that run this kind, and answer now.
+pub(crate) async fn running_nodes(definition: &Definition) -> Vec<Process> {
+    let members = definition.store.members_with(&[KIND_PREFIX, &definition.name].concat());
+    let identify = |node: NodeId| async move {
+        address(definition, &node).call(Identify).timeout(CONNECTED_WITHIN).await
+    };
+    join_all(members.into_iter().map(identify)).await.into_iter().flatten().collect()
+}
+
 /// The attempts that a graceful stop cuts short have not ended their process.
 async fn excuse_at_stop(definition: Arc<Definition>) {
     definition.store.stopping().await;
@@ -246,7 +264,7 @@ impl GenServer for Keeper {
     }
 
     fn routes(routes: &mut Routes<Self>) {
-        routes.call::<Claim>().call::<StopThread>().cast::<Dismiss>();
+        routes.call::<Claim>().call::<StopThread>().call::<Identify>().cast::<Dismiss>();
     }
 }
 
@@ -302,6 +320,20 @@ impl HandleCall<StopThread> for Keeper {
     async fn call(&mut self, StopThread(id): StopThread, reply: ReplyTo<bool>, _: &mut Cx<Self>) -> Outcome {
         reply.send(self.records().stop_thread(id))
     }
+}
+
+impl HandleCall<Identify> for Keeper {
+    async fn call(&mut self, _: Identify, reply: ReplyTo<Process>, _: &mut Cx<Self>) -> Outcome {
+        reply.send(Process::of(self.definition.process))
+    }
+}
+
+impl Wire for Identify {
+    const TAG: &'static str = "workflow.identify";
+}
+
+impl Request for Identify {
+    type Reply = Process;
 }
 
 impl Wire for StopThread {

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub(crate) use self::keeper::{Keeper, PriorAttempt, dismiss, inherit, stop_thread};
+pub(crate) use self::keeper::{Keeper, PriorAttempt, dismiss, inherit, running_nodes, stop_thread};
 use crate::execution::Execution;
 use crate::execution::activity::{Activity, withdrawn};
 use crate::execution::polling::locked;

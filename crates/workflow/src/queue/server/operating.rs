@@ -3,11 +3,11 @@
 use genserver::{Cx, HandleCall, Outcome, ReplyTo};
 use values::cbor::Form;
 
-use super::{Claimant, QueueServer, SHOWN_MAX, Tenant, declared};
+use super::{Claimant, QueueServer, SHOWN_MAX, Standing, Tenant, declared};
 use crate::format::error::Error;
 use crate::format::features::Features;
 use crate::format::payload::Payload;
-use crate::queue::{Limits, Operate, Permit, QueueSummary, TenantSummary};
+use crate::queue::{Bottleneck, Explain, Limits, Operate, Permit, QueueSummary, TenantSummary};
 
 impl QueueServer {
     async fn change(&mut self, operation: Operate, cx: &mut Cx<Self>) -> Result<(), Error> {
@@ -15,6 +15,10 @@ impl QueueServer {
             Operate::Describe => return Ok(()),
             _ if !Features::of(cx).queues => return Err(Error::needs_version(3, "queues")),
             Operate::SetPaused(is_paused) => self.is_paused = is_paused,
+            Operate::SetExcluded(..) if !Features::of(cx).fleets => {
+                return Err(Error::needs_version(5, "exclusions of workers"));
+            }
+            Operate::SetExcluded(name, is_excluded) => self.set_excluded(name, is_excluded)?,
             Operate::SetLimits(None, limits) => {
                 self.changed = limits.map(|limits| limits.or(self.changed)).unwrap_or_default();
             }
@@ -31,15 +35,41 @@ impl QueueServer {
         Ok(())
     }
 
+    /// As of the queue's latest turn. Of several it names the one that an operator would have to remove first.
+    fn bottleneck(&self, tenant: &Tenant, limits: Limits) -> Option<Bottleneck> {
+        let roster = self.workers.as_ref().map(|workers| &workers.roster);
+        let mut meter = self.meter;
+        let candidates = [
+            (self.is_paused, Bottleneck::Pause),
+            (roster.is_some_and(|roster| !roster.is_served()), Bottleneck::Worker),
+            (!tenant.own.or(limits.of_tenant()).has_room(tenant.running), Bottleneck::TenantConcurrency),
+            (matches!(tenant.standing, Standing::Cooling(_)), Bottleneck::TenantRate),
+            (!limits.has_room(self.holders.len()), Bottleneck::Concurrency),
+            (meter.due_ms(limits.rate, self.clock.now_ms).is_some(), Bottleneck::Rate),
+            (roster.is_some(), Bottleneck::Worker),
+        ];
+        candidates
+            .into_iter()
+            .find_map(|(holds, bottleneck)| (holds && tenant.waiting > 0).then_some(bottleneck))
+    }
+
     async fn summary(&self, cx: &mut Cx<Self>) -> QueueSummary {
         let limits = self.limits(cx);
-        let tenant = |(name, Tenant { running, waiting, own, .. })| {
+        let tenant = |(name, tenant): (String, Tenant)| {
+            let Tenant { running, waiting, own, .. } = tenant;
             let Limits { concurrency, rate, .. } = own.or(limits.of_tenant());
-            TenantSummary { name, running, waiting, concurrency, rate }
+            TenantSummary {
+                name,
+                running,
+                waiting,
+                concurrency,
+                rate,
+                bottleneck: self.bottleneck(&tenant, limits),
+            }
         };
-        let permit = |(_, (Claimant { ticket, run, operation, .. }, granted_ms))| {
+        let permit = |(_, (Claimant { ticket, run, operation, is_reinstated, .. }, granted_ms))| {
             let run = run.key().map(ToString::to_string).unwrap_or_default();
-            Permit { run, operation, tenant: ticket.tenant, granted_ms }
+            Permit { run, operation, tenant: ticket.tenant, granted_ms, is_reinstated }
         };
         QueueSummary {
             limits,
@@ -66,5 +96,17 @@ impl HandleCall<Operate> for QueueServer {
             return reply.send(Err(error));
         }
         reply.send(Payload::unlimited(&self.summary(cx).await, Form::Compact))
+    }
+}
+
+impl HandleCall<Explain> for QueueServer {
+    async fn call(
+        &mut self,
+        Explain(tenant): Explain,
+        reply: ReplyTo<Option<Bottleneck>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        let tenant = self.tenants.get(&tenant).await.unwrap_or_default();
+        reply.send(self.bottleneck(&tenant, self.limits(cx)))
     }
 }

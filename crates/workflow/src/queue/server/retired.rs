@@ -11,8 +11,9 @@ use genserver::{Cx, GenServer, HandleCast, Outcome, Routes, Wire};
 use serde::{Deserialize, Serialize};
 
 use super::{AUDIT, Alarm, Claimant, DUE, LOST, QueueServer, ROWS_AT_ONCE};
+use crate::format::fleet::Needs;
 use crate::format::wire::Control;
-use crate::queue::{QUEUE_PREFIX, Recall, Release, Want, WantWorker};
+use crate::queue::{QUEUE_PREFIX, Recall, Reinstate, Release, Settle, Want, WantWorker, WantWorkerWith};
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -84,6 +85,7 @@ impl Wire for Retired {
 impl GenServer for Retired {
     fn routes(routes: &mut Routes<Self>) {
         routes.cast::<Want>().cast::<Release>().cast::<Alarm>().cast::<WantWorker>().cast::<Recall>();
+        routes.cast::<WantWorkerWith>().cast::<Reinstate>().cast::<Settle>();
     }
 }
 
@@ -94,10 +96,29 @@ impl HandleCast<Want> for Retired {
 }
 
 impl HandleCast<WantWorker> for Retired {
-    async fn cast(&mut self, want: WantWorker, cx: &mut Cx<Self>) -> Outcome {
+    async fn cast(&mut self, WantWorker(want): WantWorker, cx: &mut Cx<Self>) -> Outcome {
+        self.cast(WantWorkerWith(want, Needs::default()), cx).await
+    }
+}
+
+impl HandleCast<WantWorkerWith> for Retired {
+    async fn cast(&mut self, WantWorkerWith(want, needs): WantWorkerWith, cx: &mut Cx<Self>) -> Outcome {
         self.0.clock.advance(cx);
-        let want = self.0.waiting_task(want);
+        let want = self.0.waiting_task(want, needs);
         self.want(want, cx).await
+    }
+}
+
+impl HandleCast<Reinstate> for Retired {
+    async fn cast(&mut self, reinstate: Reinstate, cx: &mut Cx<Self>) -> Outcome {
+        self.0.reinstate(reinstate).await;
+        self.watch(CHECK_PAUSE, cx)
+    }
+}
+
+impl HandleCast<Settle> for Retired {
+    async fn cast(&mut self, Settle(ticket, _): Settle, cx: &mut Cx<Self>) -> Outcome {
+        self.cast(Release(ticket), cx).await
     }
 }
 

@@ -5,16 +5,18 @@ use std::collections::BTreeMap;
 use durable::DurableCx;
 use genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo};
 use netkernel::host;
+use netkernel::input::quote::shortened;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Claimant, QueueServer, ROWS_AT_ONCE, SHOWN_MAX};
+use super::{Claimant, Line, QueueServer, ROWS_AT_ONCE, SHOWN_MAX};
 use crate::format::error::Error;
+use crate::format::fleet::Needs;
 use crate::format::journal::{milliseconds, since_1970_ms};
-use crate::format::task::{News, Offer, Poll, WorkerGone};
+use crate::format::task::{News, Offer, Poll, WorkerGone, WorkerSilent};
 use crate::queue::listener::Listener;
-use crate::queue::roster::{Differences, Roster, TICK, TaskSummary};
-use crate::queue::{Recall, WantWorker};
+use crate::queue::roster::{Differences, Roster, TICK};
+use crate::queue::{Recall, Reinstate, Settle, TaskSummary, Want, WantWorker, WantWorkerWith};
 use crate::server::ResultType;
 
 /// Where the ticket of a task stands.
@@ -35,6 +37,8 @@ pub(super) struct Workers {
     /// When the queue was loaded, or last had a worker.
     served: Instant,
     is_ticking: bool,
+    /// Where the search for a task that suits a free worker continues.
+    pub(super) cursor: Option<Line>,
 }
 
 /// Finds the workers that are silent. Without a tick, it continues with their tickets.
@@ -49,24 +53,85 @@ impl QueueServer {
             return;
         }
         let mut roster = Roster::default();
+        roster.set_excluded(&self.excluded);
         let mut holders = self.holders.range(..);
         while let Some((ticket, (holder, _))) = holders.next().await {
             if let Some(TaskStage::Granted(worker) | TaskStage::Recalled(worker)) = holder.task {
-                roster.hold(worker, ticket);
+                roster.hold(worker, ticket, holder.needs);
             }
             if let Some(TaskStage::Recalled(_)) = holder.task {
                 roster.recall(ticket);
             }
         }
         drop(holders);
-        let workers = Workers { roster, news: BTreeMap::new(), served: Instant::now(), is_ticking: false };
+        let workers = Workers {
+            roster,
+            news: BTreeMap::new(),
+            served: Instant::now(),
+            is_ticking: false,
+            cursor: None,
+        };
         self.workers.insert(workers).keep_ticking(cx);
     }
 
     /// A stand-in takes it too.
-    pub(super) fn waiting_task(&mut self, WantWorker(want): WantWorker) -> Claimant {
+    pub(super) fn waiting_task(&mut self, want: Want, needs: Needs) -> Claimant {
         self.arrivals.get_or_insert_default();
-        Claimant { task: Some(TaskStage::Waiting(self.clock.now_ms)), ..want.into() }
+        Claimant { task: Some(TaskStage::Waiting(self.clock.now_ms)), needs, ..want.into() }
+    }
+
+    async fn want_worker(&mut self, want: Want, needs: Needs, cx: &mut Cx<Self>) -> Outcome {
+        self.begin_turn(cx);
+        let claimant = self.waiting_task(want, needs);
+        self.want(claimant, cx).await;
+        self.dispatch(cx).await;
+        Outcome::Continue
+    }
+
+    pub(super) fn has_worker_for(&self, want: &Claimant) -> bool {
+        self.workers.as_ref().is_none_or(|workers| workers.roster.choose(&want.needs).is_some())
+    }
+
+    /// Counts a running attempt again, whatever the limits. A stand-in takes it too.
+    pub(super) async fn reinstate(&mut self, Reinstate { want, lost_after }: Reinstate) {
+        let ticket = want.ticket.id;
+        if self.holders.contains_key(&ticket).await {
+            return;
+        }
+        // After a forced recovery it may still wait.
+        self.release(want.ticket.clone()).await;
+        let mut holder = self.waiting_task(want, Needs { lost_after, ..Needs::default() });
+        let worker = self
+            .workers
+            .as_mut()
+            .map_or(ticket, |workers| workers.roster.reinstate(ticket, holder.needs.clone()));
+        holder.task = Some(TaskStage::Granted(worker));
+        holder.is_reinstated = true;
+        let name = holder.ticket.tenant.clone();
+        let mut tenant = self.tenant(&name).await;
+        tenant.running += 1;
+        self.holders.insert_trusted(ticket, (holder, self.clock.time_of_day_ms)).await;
+        self.store(name, tenant).await;
+    }
+
+    pub(super) fn set_excluded(&mut self, name: String, is_excluded: bool) -> Result<(), Error> {
+        let roster = &mut self.workers.as_mut().ok_or_else(no_tasks)?.roster;
+        if !is_excluded {
+            self.excluded.remove(&name);
+        } else if !self.excluded.contains(&name) {
+            if !roster.has_worker_named(&name) {
+                return Err(Error::invalid(format_args!(
+                    "the task has no worker or machine {:?}",
+                    shortened(&name)
+                )));
+            }
+            if self.excluded.len() >= EXCLUDED_MAX {
+                return Err(Error::invalid(format_args!("{EXCLUDED_MAX} workers are excluded already")));
+            }
+            self.excluded.insert(name);
+        }
+        roster.set_excluded(&self.excluded);
+        Ok(())
     }
 
     /// A stand-in takes it too.
@@ -94,6 +159,9 @@ impl QueueServer {
     ) {
         host::reached("a worker is lost with a ticket");
         cx.send_unlimited(&run, WorkerGone { ticket: ticket.id });
+        if let Some(workers) = &mut self.workers {
+            workers.roster.disown(ticket.id);
+        }
         self.release(ticket).await;
     }
 
@@ -112,14 +180,18 @@ impl QueueServer {
     }
 
     async fn poll(&mut self, poll: Poll, cx: &mut Cx<Self>) -> Result<News, Error> {
-        let workers = self.workers.as_mut().ok_or_else(|| Error::invalid("that queue has no tasks"))?;
+        let workers = self.workers.as_mut().ok_or_else(no_tasks)?;
         if cx.is_read_only() {
             return Err(Error::invalid("the store is restored for reading only"));
         }
         let had_free_slot = workers.roster.has_free_slot();
         let Differences { unlisted, doubted } = workers.roster.poll(poll)?;
         workers.keep_ticking(cx);
-        if !had_free_slot && workers.roster.has_free_slot() && !self.ready.is_empty() {
+        let has_new_slot = !had_free_slot && workers.roster.has_free_slot();
+        // A task may have waited for this worker, or for one that has gone since.
+        if !self.ready.is_empty()
+            && (has_new_slot || (self.obstacle(cx).is_none() && self.next_claimant().await.is_some()))
+        {
             self.begin_turn(cx);
             self.dispatch(cx).await;
         }
@@ -136,10 +208,16 @@ impl QueueServer {
             workers.tick(cx);
         }
         let lost = Vec::from_iter(workers.roster.lost_tickets().take(ROWS_AT_ONCE));
-        if lost.is_empty() {
+        let silent = workers.roster.take_silent_tickets(ROWS_AT_ONCE);
+        if lost.is_empty() && silent.is_empty() {
             return;
         }
         self.begin_turn(cx);
+        for ticket in silent {
+            if let Some((holder, _)) = self.holders.get(&ticket).await {
+                cx.send_unlimited(&holder.run, WorkerSilent { ticket });
+            }
+        }
         for ticket in lost {
             let (holder, _) =
                 self.holders.get(&ticket).await.expect("the roster has only tickets that are held");
@@ -152,7 +230,7 @@ impl QueueServer {
 
 impl Workers {
     pub(super) fn grant(&mut self, claimant: &mut Claimant) {
-        let worker = self.roster.assign(claimant.ticket.id);
+        let worker = self.roster.assign(claimant.ticket.id, claimant.needs.clone());
         claimant.task = Some(TaskStage::Granted(worker));
         self.news.entry(worker).or_default().offers.push(offer(claimant.clone()));
     }
@@ -200,11 +278,41 @@ fn offer(Claimant { ticket, run, operation, .. }: Claimant) -> Offer {
     Offer { ticket, run, operation: operation.unwrap_or_default() }
 }
 
+fn no_tasks() -> Error {
+    Error::invalid("that queue has no tasks")
+}
+
 impl HandleCast<WantWorker> for QueueServer {
-    async fn cast(&mut self, want: WantWorker, cx: &mut Cx<Self>) -> Outcome {
+    async fn cast(&mut self, WantWorker(want): WantWorker, cx: &mut Cx<Self>) -> Outcome {
+        self.want_worker(want, Needs::default(), cx).await
+    }
+}
+
+impl HandleCast<WantWorkerWith> for QueueServer {
+    async fn cast(&mut self, WantWorkerWith(want, needs): WantWorkerWith, cx: &mut Cx<Self>) -> Outcome {
+        self.want_worker(want, needs, cx).await
+    }
+}
+
+impl HandleCast<Reinstate> for QueueServer {
+    async fn cast(&mut self, reinstate: Reinstate, cx: &mut Cx<Self>) -> Outcome {
         self.begin_turn(cx);
-        let claimant = self.waiting_task(want);
-        self.want(claimant, cx).await;
+        self.reinstate(reinstate).await;
+        if let Some(workers) = &mut self.workers {
+            workers.keep_ticking(cx);
+        }
+        self.dispatch(cx).await;
+        Outcome::Continue
+    }
+}
+
+impl HandleCast<Settle> for QueueServer {
+    async fn cast(&mut self, Settle(ticket, evidence): Settle, cx: &mut Cx<Self>) -> Outcome {
+        self.begin_turn(cx);
+        if let Some(workers) = &mut self.workers {
+            workers.roster.weigh(ticket.id, &evidence);
+        }
+        self.release(ticket).await;
         self.dispatch(cx).await;
         Outcome::Continue
     }
@@ -231,3 +339,6 @@ impl HandleCall<Poll> for QueueServer {
         reply.send(self.poll(poll, cx).await)
     }
 }
+
+/// Each turn of the queue writes their names.
+const EXCLUDED_MAX: usize = 100;
