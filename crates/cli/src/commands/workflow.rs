@@ -16,10 +16,11 @@ use clusterluck::control::{self, PAGE_ITEMS_MAX, RUNS_MAX, RunChange, RunFilter}
 use clusterluck::workflow::{Overlap, Status};
 
 pub(crate) use self::bulk::named_page;
-use self::bulk::{Change, Filter, Target};
+use self::bulk::{Change, Filter, Retry, Target};
 use self::documents::{Changed, Retried, Runs, Shown};
 use self::queues::Queue;
 use self::resume::Choices;
+use self::tasks::Tasks;
 use super::call::{check, input};
 use super::durable::documents::Json;
 use super::durable::{ask, exact};
@@ -103,16 +104,7 @@ pub(crate) enum Workflow {
         idempotency_key: Option<String>,
     },
     /// Resume paused runs, retry failing operations now, and replay runs that wait
-    Retry {
-        /// The kind of workflows
-        kind: String,
-        /// The run's key; without it, all paused and retrying runs of the kind
-        #[arg(id = "name", value_name = "KEY")]
-        key: Option<String>,
-        /// Also replay all waiting runs, after a deploy that has removed their wait
-        #[arg(long, conflicts_with = "name")]
-        waiting: bool,
-    },
+    Retry(Retry),
     /// Resume a run that has diverged, or could not undo its work; an effect may be repeated or stay
     Accept(Run),
     /// Let failed, cancelled or terminated runs go on from where they ended; or end a pause
@@ -154,12 +146,8 @@ pub(crate) enum Workflow {
     Queues,
     /// Show a queue with its tenants and permits; pause it, or change its limits
     Queue(Queue),
-    /// List the kinds of tasks, with their workers and backlogs
-    Tasks {
-        /// Show this kind with each of its workers; `workflow queue task:NAME` pauses or limits it
-        #[arg(value_name = "NAME")]
-        task: Option<String>,
-    },
+    /// List the kinds of tasks, with their workers and backlogs; take a worker out
+    Tasks(Tasks),
 }
 
 #[derive(Debug, Clone, Args)]
@@ -207,10 +195,7 @@ impl Workflow {
                 let signal = RunChange::Signal(signal, json(value).await?);
                 run.change(&session, signal, idempotency_key).await.map(answer)
             }
-            Self::Retry { kind, key: None, waiting } => retry_all(&session, kind, waiting).await,
-            Self::Retry { kind, key: Some(key), .. } => {
-                Run { kind, key }.change(&session, RunChange::Retry, None).await.map(answer)
-            }
+            Self::Retry(retry) => retry.run(&session).await,
             Self::Accept(run) => run.change(&session, RunChange::Accept, None).await.map(answer),
             Self::Resume { target, choices } => target.change(&session, Change::Resume(choices, None)).await,
             Self::Rewind { target, to, choices } => {
@@ -226,8 +211,7 @@ impl Workflow {
             }
             Self::Queues => queues::list(&session).await,
             Self::Queue(queue) => queue.run(&session).await,
-            Self::Tasks { task: None } => tasks::list(&session).await,
-            Self::Tasks { task: Some(task) } => tasks::show(&session, &task).await,
+            Self::Tasks(tasks) => tasks.run(&session).await,
         };
         session.close().await;
         answer?.print(format)

@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 53] = [
+pub(super) const CODES: [&str; 55] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -63,6 +63,8 @@ pub(super) const CODES: [&str; 53] = [
     "declarations-differ",
     "no-worker",
     "task-overdue",
+    "task-limited",
+    "worker-failing",
 ];
 
 /// The findings of all members, and those of workflows. Equal ones are merged.

@@ -53,6 +53,7 @@ async fn the_runbooks_show_workers_and_backlogs_and_a_lost_worker_leaves_no_find
     program.get(UPLOADS).key("a").cancel().await.unwrap();
     operator.sees_a_busy_worker().await;
     operator.browses().await;
+    operator.excludes_the_worker().await;
     // These findings take a minute. Unit tests of the layer cover their conditions.
     if sized(false, true) {
         operator.is_warned().await;
@@ -90,7 +91,30 @@ impl Operator<'_> {
         assert!(failure.contains("no task `encod`; it has encode and scan"), "{failure}");
         self.data(&from_runbooks("workflow queue <queue> --pause", &["task:encode"])).await;
         self.measures(&[("paused", 1)]).await;
+        self.sees("show uploads a", "waits for a permit of `task:encode`, which is paused").await;
         self.data(&["workflow", "queue", "task:encode", "--resume"]).await;
+        let retried = self.data(&["workflow", "retry", "uploads", "--prefix", "a", "--yes"]).await;
+        assert_eq!([&retried["matched"], &retried["changed"]], [1, 1]);
+        let unfiltered = self.node.run(&["workflow", "retry", "uploads", "--dry-run"]).await;
+        assert!(unfiltered.out.contains("--status") || unfiltered.err.contains("--status"));
+    }
+
+    async fn excludes_the_worker(&self) {
+        self.data(&["workflow", "queue", "task:encode", "--per-tenant", "2"]).await;
+        self.sees("show uploads c", "its tenant is at its concurrency limit").await;
+        self.data(&["workflow", "queue", "task:encode", "--reset"]).await;
+        self.data(&from_runbooks("workflow tasks <name> --exclude <worker>", &["encode", WORKER])).await;
+        self.sees("tasks encode", "<i>gpu-1 excluded 2 2").await;
+        for (option, error) in [("--exclude", "no worker or machine"), ("--include", "no exclusion")] {
+            let failure = self
+                .node
+                .run(&["workflow", "tasks", "encode", option, "gpu-2", "--timeout", "60s"])
+                .await
+                .failure();
+            assert!(failure.contains(error), "{failure}");
+        }
+        let task = self.data(&["workflow", "tasks", "encode", "--include", WORKER]).await;
+        assert_eq!(task["workers"][0]["excluded"], false);
     }
 
     async fn sees_a_busy_worker(&self) {
@@ -110,7 +134,13 @@ impl Operator<'_> {
         browser.open(&page.url).await;
         browser.click("Queues").await;
         browser
-            .shows(&["1, with 2 slots", "<i>gpu-1 active", "no worker", "1 task; the oldest has waited"])
+            .shows(&[
+                "1, with 2 slots",
+                "<i>gpu-1 active",
+                "succeeded failed",
+                "no worker",
+                "1 task; the oldest has waited",
+            ])
             .await;
         for (key, text) in [
             ("a", "waits for 1 cancelled attempt to stop"),

@@ -75,6 +75,8 @@ pub enum RunsAction {
     Delete,
     /// As [`ResumeRun`](crate::ResumeRun).
     Resume(ResumeChoices),
+    /// As [`RunChange::Retry`](crate::RunChange::Retry).
+    Retry,
 }
 
 /// What has happened to a page of runs.

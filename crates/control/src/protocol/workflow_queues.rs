@@ -31,6 +31,10 @@ pub enum QueueChange {
     SetLimits(Option<String>, QueueLimits),
     /// Returns to the declared limits, for the queue or for one tenant.
     ResetLimits(Option<String>),
+    /// The worker or machine of this name gets no further tasks.
+    ExcludeWorker(String),
+    /// Ends an exclusion.
+    IncludeWorker(String),
 }
 
 /// The limits of a queue. A rate is a number of permits, and their period in milliseconds.
@@ -85,14 +89,16 @@ pub struct QueueInfo {
 pub struct TaskInfo {
     /// How many workers there are, including draining ones.
     pub worker_count: u64,
-    /// How many tasks they can run at once, without the draining ones.
+    /// How many tasks they can run at once, without the draining and excluded ones.
     pub slots: u64,
     /// How many attempts have ignored a timeout or a cancellation for a minute.
     pub overdue: u64,
     /// For how many milliseconds the oldest waiting attempt has waited.
     pub oldest_ms: Option<u64>,
-    /// Some of the workers: those with overdue attempts, and then by name.
+    /// Some of the workers: those with overdue attempts, those on probation, and then by name.
     pub workers: Vec<WorkerInfo>,
+    /// The workers and machines that an operator has excluded.
+    pub excluded: Vec<String>,
 }
 
 /// One worker of a kind of tasks.
@@ -112,6 +118,14 @@ pub struct WorkerInfo {
     pub is_draining: bool,
     /// About how many milliseconds ago it last polled.
     pub silent_ms: u64,
+    /// How many of its attempts have succeeded, since the queue's leader has known it.
+    pub succeeded: u64,
+    /// How many have failed in that time.
+    pub failed: u64,
+    /// It keeps failing tasks that other workers complete, and gets one at a time.
+    pub is_on_probation: bool,
+    /// An operator has excluded it.
+    pub is_excluded: bool,
 }
 
 /// One tenant of a queue.

@@ -82,6 +82,8 @@ pub struct RunInfo {
     pub schedule: Option<ScheduleInfo>,
     /// How many cancelled attempts of tasks and blocking steps have not stopped yet. It begins no operation meanwhile.
     pub stopping: u64,
+    /// Why it has no permit of its `queue`, as in [`OperationInfo`].
+    pub bottleneck: Option<String>,
 }
 
 /// A schedule, which starts other runs.
@@ -161,6 +163,8 @@ pub struct OperationInfo {
     pub is_voided: bool,
     /// The worker that is running its task.
     pub worker: Option<String>,
+    /// What it waits for in its `queue`, if that is known: `pause`, `concurrency`, `rate`, `tenant-concurrency`, `tenant-rate` or `worker`.
+    pub bottleneck: Option<String>,
 }
 
 /// Reads a run, and the end of its journal.

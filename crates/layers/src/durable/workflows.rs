@@ -1,5 +1,6 @@
 //! The operator's commands for the runs of workflows. They need none of the program's types, and no open store on this node.
 
+mod bottlenecks;
 mod bulk;
 pub(super) mod findings;
 mod info;
@@ -22,7 +23,8 @@ use durable::{KindInfo, Value};
 use netkernel::host;
 use workflow::{Command, Error, KIND_PREFIX, Overlap, QUEUE_PREFIX, Resume, Run, Workflows};
 
-use self::info::{entry_info, run_info, undescribed};
+use self::bottlenecks::Bottlenecks;
+use self::info::{entry_info, undescribed};
 use super::DurableLayer;
 use super::data::{Room, within};
 use super::names::{self, invalid};
@@ -69,7 +71,7 @@ impl DurableLayer {
                     resumes.clone_from(&summary.resumed);
                     shown.view = summary.view.as_ref().map(ToString::to_string);
                     shown.signals.clone_from(&summary.signals);
-                    run_info(&kind, &key, summary)
+                    Bottlenecks::new(self.service.caller()).run_info(&kind, &key, summary).await
                 }
                 Err(Error::Store(error)) => undescribed(&kind, &key, error.to_string()),
                 Err(error) => return Err(failure(&kind, &key, error)),

@@ -16,7 +16,8 @@ function queueCard({ name, obstacle, paused, limits, declared, running, waiting,
   const facts = { limits: limits.says, declared: declared.says !== limits.says && declared.says,
     permits: `${whole(running)} held, ${whole(waiting)} awaited, ${whole(granted)} granted in all`,
     workers: task && (task.worker_count ? `${whole(task.worker_count)}, with ${counted(task.slots, "slot")}` : "none"),
-    backlog: task && (waiting ? `${counted(waiting, "task")}; the oldest has waited ${span(task.oldest_waiting_ms)}` : "none") };
+    backlog: task && (waiting ? `${counted(waiting, "task")}; the oldest has waited ${span(task.oldest_waiting_ms)}` : "none"),
+    excluded: task?.excluded.join(", ") };
   const state = paused ? "paused" : task?.overdue ? `${whole(task.overdue)} overdue` : task && waiting && !task.worker_count ? "no worker" : "";
   return make("section", { className: state ? "queue warning" : "queue" }, toggle, make("b", {}, name), " ", state && make("span", { className: "badge note" }, state),
     make("dl", {}, ...Object.entries(facts).flatMap(([heading, fact]) => fact ? [make("dt", {}, heading), make("dd", {}, fact)] : [])),
@@ -26,10 +27,13 @@ function queueCard({ name, obstacle, paused, limits, declared, running, waiting,
 }
 
 function workersTable({ workers, worker_count }) {
-  const rows = workers.map(({ name, draining, slots, running, overdue, silent_ms }) => row(nameCell(name), draining ? cell("draining", "note") : cell("active"),
-    cell(whole(slots), "n"), cell(whole(running), "n"), cell(whole(overdue), overdue ? "n bad" : "n"), cell(`${span(silent_ms)} ago`, "n")));
+  const state = ({ excluded, draining, probation }) =>
+    excluded ? cell("excluded", "note") : draining ? cell("draining", "note") : probation ? cell("probation", "bad") : cell("active");
+  const rows = workers.map(({ name, slots, running, overdue, succeeded, failed, silent_ms, ...flags }) => row(nameCell(name), state(flags),
+    cell(whole(slots), "n"), cell(whole(running), "n"), cell(whole(overdue), overdue ? "n bad" : "n"),
+    cell(whole(succeeded), "n"), cell(whole(failed), "n"), cell(`${span(silent_ms)} ago`, "n")));
   if (worker_count > workers.length) rows.push(remark(`and ${whole(worker_count - workers.length)} more`));
-  return make("div", { className: "workers" }, table(["worker", "state", ">slots", ">running", ">overdue", ">last seen"], rows));
+  return make("div", { className: "workers" }, table(["worker", "state", ">slots", ">running", ">overdue", ">succeeded", ">failed", ">last seen"], rows));
 }
 
 async function changeQueue(change, query) {

@@ -15,7 +15,7 @@ async function runView(query) {
   const facts = Object.entries({ warning: run.warning && make("span", { className: "note" }, run.warning), label: run.label,
     stopping: run.stopping && make("span", { className: "note" }, `waits for ${counted(run.stopping, "cancelled attempt")} to stop`),
     schedule: schedule?.line, next: schedule && (schedule.paused ? make("span", { className: "note" }, "paused") : when(schedule.next)),
-    overlap: schedule?.overlap, "waits for": run.queue && queueLink(run.queue), parent: run.parent && relative(run.parent), started: when(run.started),
+    overlap: schedule?.overlap, "waits for": run.queue && queueLink(run.queue), bottleneck: run.bottleneck, parent: run.parent && relative(run.parent), started: when(run.started),
     build: shown.build && `${shown.build}${run.obstacle ? "" : run.strict ? ", strict rules" : ", lenient rules"}`,
     restarted: run.restarts && counted(run.restarts, "time"), ended: when(run.ended), input: value(input), view: value(shown.view),
     result: value(run.result) });
@@ -60,7 +60,7 @@ function timeline(query, { run, entries, earlier, now: at, build: firstBuild }) 
   const sequel = (text, style) => row(make("td", { className: `text sequel ${style}`, colSpan: 7 }, text));
   let shownBuild = firstBuild;
   const rows = operations.flatMap(({ name, nth, sort, from, to, ended, due, failures, last_error, error, child, cancelling, value, target, build,
-    lost, queue, worker, refused, voided }) => {
+    lost, queue, waits_for, worker, refused, voided }) => {
     const deploy = build && build !== shownBuild ? [sequel(`─ build ${shownBuild = build}`, "faint")] : [];
     const state = voided ? "faint" : error || refused || !ended && failures ? "bad" : !ended ? "note" : "";
     const tries = failures + lost + !!(ended || worker || !due && !queue && !isPaused);
@@ -68,7 +68,7 @@ function timeline(query, { run, entries, earlier, now: at, build: firstBuild }) 
       style: `left: ${share(from - first)}; width: ${share(to - from)}` });
     const notes = [target, voided && "no longer counts: the run was resumed", refused && "refused, and nothing was committed",
       lost && `${counted(lost, "attempt")} lost in a change of leader, or with a worker`, worker && `runs on the worker ${worker}`,
-      queue && (queue.startsWith("task:") ? `waits for a worker of ${queue.slice("task:".length)}` : `waits for a permit of ${queue}`),
+      waits_for && `waits for ${waits_for.replaceAll("`", "")}`,
       cancelling && "the child is cancelled", error ?? (last_error && `last error: ${last_error}`),
       due && !isPaused && `${sort === "sleep" ? "ends" : "next attempt"} in ${span(Math.max(0, Date.parse(due) - Date.parse(at)))}`].filter(Boolean);
     return [...deploy, row(make("td", { className: `name ${state}`, title: name }, `${voided ? "↺" : error || refused ? "✗" : ended ? "✓" : failures ? "!" : "…"} `, make("b", {}, name), nth ? ` #${nth + 1}` : ""),

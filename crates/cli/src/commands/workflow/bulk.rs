@@ -7,7 +7,7 @@ use clusterluck::control::{self, RUNS_MAX, RunChange, RunFilter, RunsAction};
 
 use super::documents::{Changed, Counted, Refusal, Tally};
 use super::resume::{self, Choices};
-use super::{Run, answer, statuses};
+use super::{Run, answer, retry_all, statuses};
 use crate::client::Session;
 use crate::clock::{rfc_3339, typed_ms};
 use crate::commands::durable::ask;
@@ -54,8 +54,30 @@ pub(crate) struct Target {
     confirmation: Confirmation,
 }
 
+/// Unlike a [`Target`], it needs neither a key nor a filter.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("filtered").multiple(true).requires("filter").args(["command_id", "dry_run"]))]
+pub(crate) struct Retry {
+    /// The kind of workflows
+    kind: String,
+    /// The run's key; without it or a filter, all paused and retrying runs of the kind
+    #[arg(id = "name", value_name = "KEY", conflicts_with_all = ["filter", "filtered"])]
+    key: Option<String>,
+    /// Also replay all waiting runs, after a deploy that has removed their wait
+    #[arg(long, conflicts_with_all = ["name", "filter", "filtered"])]
+    waiting: bool,
+    #[command(flatten)]
+    filter: Filter,
+    /// Names this command, so that it skips the runs that it has changed before, even if it had finished
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    command_id: Option<String>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
 /// A change that many runs can take at once.
 pub(super) enum Change {
+    Retry,
     Cancel,
     Terminate,
     Delete,
@@ -69,12 +91,23 @@ impl From<Filter> for RunFilter {
     }
 }
 
+impl Retry {
+    pub(super) async fn run(self, session: &Session) -> Result<Answer> {
+        let Self { kind, key, waiting, filter, command_id, confirmation } = self;
+        if key.is_none() && RunFilter::from(filter.clone()) == RunFilter::default() {
+            return retry_all(session, kind, waiting).await;
+        }
+        Target { kind, key, filter, command_id, confirmation }.change(session, Change::Retry).await
+    }
+}
+
 impl Target {
     pub(super) async fn change(self, session: &Session, change: Change) -> Result<Answer> {
         let Some(key) = self.key else { return self.change_all(session, &change).await };
         let (run, dry_run) = (Run { kind: self.kind, key }, self.confirmation.dry_run);
         let (verb, _) = change.verbs();
         let change = match change {
+            Change::Retry => RunChange::Retry,
             Change::Cancel => RunChange::Cancel,
             Change::Terminate => RunChange::Terminate,
             Change::Delete => RunChange::Delete,
@@ -131,6 +164,7 @@ impl Target {
                     format!("would {verb} up to {}{started}\n{examples}", counted(matched, "run")),
                 ));
             }
+            Change::Retry => RunsAction::Retry,
             Change::Cancel => RunsAction::Cancel,
             Change::Terminate => RunsAction::Terminate,
             Change::Delete => RunsAction::Delete,
@@ -162,6 +196,7 @@ impl Change {
     /// What it does, and what it has done.
     fn verbs(&self) -> (&'static str, &'static str) {
         match self {
+            Self::Retry => ("retry", "retried"),
             Self::Cancel => ("cancel", "cancelled"),
             Self::Terminate => ("terminate", "terminated"),
             Self::Delete => ("delete", "deleted"),
@@ -172,7 +207,7 @@ impl Change {
 
     fn consequence(&self) -> &'static str {
         match self {
-            Self::Cancel | Self::Resume(_, None) => "",
+            Self::Retry | Self::Cancel | Self::Resume(_, None) => "",
             Self::Terminate => ", without compensation",
             Self::Delete => ", with their children and all their data",
             Self::Resume(_, Some(_)) => ", and repeat effects that have succeeded",

@@ -6,7 +6,7 @@ use clusterluck::control::{
 };
 
 use super::list::why;
-use super::queues::{described, shown_rate};
+use super::queues::{awaited, described, shown_rate};
 use super::tasks;
 use crate::clock::rfc_3339;
 use crate::commands::durable::documents::Json;
@@ -84,6 +84,8 @@ document! {
         schedule: Option<Schedule> = run.schedule.as_ref().map(Schedule::new),
         /// Cancelled attempts of tasks and blocking steps that have not stopped yet. No operation begins meanwhile.
         stopping: u64,
+        /// Why it has no permit of its `queue`, as for an operation.
+        bottleneck: Option<String>,
     }
 
     struct Schedule(schedule: &ScheduleInfo) {
@@ -146,6 +148,10 @@ document! {
         voided: bool = operation.is_voided,
         /// The worker that is running its task. A task that waits for a worker has the `queue` task:NAME.
         worker: Option<String>,
+        /// What it waits for in its `queue`, if that is known: `pause`, `concurrency`, `rate`, `tenant-concurrency`, `tenant-rate` or `worker`.
+        bottleneck: Option<String>,
+        /// The same for people.
+        waits_for: Option<String> = operation.queue.as_ref().map(|queue| awaited(queue, operation.bottleneck.as_deref())),
     }
 
     /// workflow start, signal, accept, pause, run-now and overlap; with a key, also retry, cancel, terminate and delete
@@ -182,7 +188,7 @@ document! {
         questions: Vec<String>,
     }
 
-    /// workflow resume, rewind, cancel, terminate and delete, with a filter. The exit code is 1 if a run has refused.
+    /// workflow retry, resume, rewind, cancel, terminate and delete, with a filter. The exit code is 1 if a run has refused.
     struct Tally {
         /// The runs that matched at the beginning.
         matched: u64,
@@ -244,7 +250,7 @@ document! {
         paused: bool = queue.is_paused,
         /// Including draining workers.
         worker_count: Option<u64> = queue.tasks.as_ref().map(|tasks| tasks.worker_count),
-        /// How many tasks the workers can run at once, without the draining ones.
+        /// How many tasks the workers can run at once, without the draining and excluded ones.
         slots: Option<u64> = queue.tasks.as_ref().map(|tasks| tasks.slots),
         /// Attempts that are assigned to workers.
         running: Option<u64> = queue.tasks.is_some().then_some(queue.running),
@@ -254,8 +260,10 @@ document! {
         oldest_waiting_ms: Option<u64> = queue.tasks.as_ref().map(|tasks| tasks.oldest_ms.unwrap_or(0)),
         /// Attempts that have ignored a timeout or a cancellation for a minute.
         overdue: Option<u64> = queue.tasks.as_ref().map(|tasks| tasks.overdue),
-        /// Up to 100: those with overdue attempts, and then by name.
+        /// Up to 100: those with overdue attempts, those on probation, and then by name.
         workers: Vec<Worker> = each(queue.tasks.iter().flat_map(|tasks| &tasks.workers), Worker::new),
+        /// The workers and machines that get no tasks.
+        excluded: Vec<String> = queue.tasks.as_ref().map(|tasks| tasks.excluded.clone()).unwrap_or_default(),
     }
 
     struct Worker(worker: &WorkerInfo) {
@@ -268,6 +276,13 @@ document! {
         draining: bool = worker.is_draining,
         /// The time since its last heartbeat, to about a second.
         silent_ms: u64,
+        /// Its attempts that have succeeded, since the queue's leader has known it.
+        succeeded: u64,
+        /// Those that have failed or were abandoned in that time.
+        failed: u64,
+        /// It keeps failing tasks that other workers complete, and gets one at a time.
+        probation: bool = worker.is_on_probation,
+        excluded: bool = worker.is_excluded,
     }
 
     struct Limits(limits: &QueueLimits) {
@@ -298,7 +313,7 @@ document! {
         granted: String = rfc_3339(permit.granted_ms),
     }
 
-    /// workflow retry without a key
+    /// workflow retry without a key or a filter
     struct Retried { retried: u64 }
 
     /// workflow result, and start --wait

@@ -78,7 +78,12 @@ pub(super) fn why(run: &RunInfo, now_ms: u64) -> String {
             format!("`{}` on worker `{}`", operation.name, operation.worker.as_deref().unwrap_or_default())
         }
         _ if operation.queue.as_ref().is_some_and(|queue| queue.starts_with(TASK_PREFIX)) => {
-            format!("`{}` waits for a worker", operation.name)
+            let queue = operation.queue.as_deref().unwrap_or_default();
+            format!(
+                "`{}` waits for {}",
+                operation.name,
+                super::queues::awaited(queue, operation.bottleneck.as_deref())
+            )
         }
         _ if operation.queue.is_some() => {
             format!("`{}` in queue `{}`", operation.name, operation.queue.as_deref().unwrap_or_default())

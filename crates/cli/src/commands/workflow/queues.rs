@@ -6,6 +6,7 @@ use anyhow::Result;
 use clap::{ArgGroup, Args};
 use clusterluck::control::{self, QueueChange, QueueInfo, QueueLimits};
 use clusterluck::netkernel::input::time;
+use clusterluck::workflow::TASK_PREFIX;
 
 use super::list::between;
 use super::{documents, tasks};
@@ -94,6 +95,11 @@ pub(super) fn text(queue: &QueueInfo) -> String {
         Some(("permits", format!("{running} held, {waiting} awaited, {granted} granted in all"))),
         queue.tasks.as_ref().map(|info| ("workers", tasks::capacity(info))),
         queue.tasks.as_ref().map(|info| ("backlog", tasks::backlog(queue.waiting, info))),
+        queue
+            .tasks
+            .as_ref()
+            .filter(|info| !info.excluded.is_empty())
+            .map(|info| ("excluded", printable(&info.excluded.join(", ")))),
     ];
     let mut text = format!("{STRONG}{}{STRONG:#}{paused}\n", printable(&queue.name));
     text.extend(
@@ -124,6 +130,21 @@ pub(super) fn text(queue: &QueueInfo) -> String {
     text.extend((!queue.tenants.is_empty()).then(|| format!("\n{tenants}")));
     text.extend((!queue.permits.is_empty()).then(|| format!("\n{permits}")));
     text
+}
+
+/// What a run or an operation waits for in its queue.
+pub(super) fn awaited(queue: &str, bottleneck: Option<&str>) -> String {
+    let task = queue.strip_prefix(TASK_PREFIX);
+    let cause = match (bottleneck, task) {
+        (Some("worker"), Some(task)) => return format!("a worker of `{task}`"),
+        (Some("pause"), _) => ", which is paused",
+        (Some("concurrency"), _) => ", which is at its concurrency limit",
+        (Some("rate"), _) => ", which is at its rate limit",
+        (Some("tenant-concurrency"), _) => ": its tenant is at its concurrency limit",
+        (Some("tenant-rate"), _) => ": its tenant is at its rate limit",
+        _ => "",
+    };
+    format!("a permit of `{queue}`{cause}")
 }
 
 pub(super) fn described(limits: &QueueLimits) -> String {

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use anstyle::Style;
-use anyhow::{Result, bail};
-use clusterluck::control::{self, QueueInfo, TaskInfo};
+use anyhow::{Result, bail, ensure};
+use clap::Args;
+use clusterluck::control::{self, QueueChange, QueueInfo, TaskInfo, WorkerInfo};
 use clusterluck::workflow::TASK_PREFIX;
 
 use super::{documents, queues};
@@ -15,12 +16,42 @@ use crate::render::json::each;
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, NOTE, count, counted, listed, on_one_line, span};
 
-pub(super) async fn list(session: &Session) -> Result<Answer> {
+#[derive(Debug, Args)]
+pub(crate) struct Tasks {
+    /// Show this kind with each of its workers; `workflow queue task:NAME` pauses or limits it
+    #[arg(value_name = "NAME")]
+    task: Option<String>,
+    /// Give this worker no further tasks of that kind; without its `:pid`, the name stands for its whole machine
+    #[arg(long, value_name = "WORKER", requires = "task", conflicts_with = "include")]
+    exclude: Option<String>,
+    /// End an exclusion
+    #[arg(long, value_name = "WORKER", requires = "task")]
+    include: Option<String>,
+}
+
+impl Tasks {
+    pub(super) async fn run(self, session: &Session) -> Result<Answer> {
+        let Some(task) = self.task else { return list(session).await };
+        let mut queue = find(session, &task).await?;
+        if let Some(name) = &self.include {
+            let is_excluded = queue.tasks.as_ref().is_some_and(|tasks| tasks.excluded.contains(name));
+            ensure!(is_excluded, "nothing was changed: the task `{task}` has no exclusion `{name}`");
+        }
+        let change =
+            self.exclude.map(QueueChange::ExcludeWorker).or(self.include.map(QueueChange::IncludeWorker));
+        if change.is_some() {
+            queue = ask(session, control::OperateQueue { queue: queue.name, change }).await?;
+        }
+        Ok(Answer::new(documents::Task::new(&queue), queues::text(&queue)))
+    }
+}
+
+async fn list(session: &Session) -> Result<Answer> {
     let kinds = kinds(session).await?;
     Ok(Answer::new(documents::Tasks { tasks: each(&kinds, documents::Task::new) }, text(&kinds)))
 }
 
-pub(super) async fn show(session: &Session, task: &str) -> Result<Answer> {
+async fn find(session: &Session, task: &str) -> Result<QueueInfo> {
     let kinds = kinds(session).await?;
     let Some(queue) = kinds.iter().find(|queue| name(queue) == task) else {
         let names = Vec::from_iter(kinds.iter().map(name));
@@ -30,7 +61,7 @@ pub(super) async fn show(session: &Session, task: &str) -> Result<Answer> {
     if let Some(obstacle) = obstacle(queue) {
         bail!("cannot read the task `{task}`: {obstacle}");
     }
-    Ok(Answer::new(documents::Task::new(queue), queues::text(queue)))
+    Ok(queue.clone())
 }
 
 pub(super) fn name(queue: &QueueInfo) -> &str {
@@ -62,20 +93,40 @@ pub(super) fn workers(tasks: &TaskInfo) -> String {
     if tasks.workers.is_empty() {
         return String::new();
     }
-    let mut table = Table::new(["worker", "state", ">slots", ">running", ">overdue", ">last seen"]);
+    let mut table = Table::new([
+        "worker",
+        "state",
+        ">slots",
+        ">running",
+        ">overdue",
+        ">succeeded",
+        ">failed",
+        ">last seen",
+    ]);
     for worker in &tasks.workers {
         table.whole_row([
             (&worker.name).into(),
-            if worker.is_draining { Cell::styled("draining", NOTE) } else { "active".into() },
+            worker_state(worker),
             count(worker.slots.into()).into(),
             count(worker.running).into(),
             overdue(worker.overdue.into()),
+            count(worker.succeeded).into(),
+            count(worker.failed).into(),
             format!("{} ago", age(worker.silent_ms)).into(),
         ]);
     }
     match tasks.worker_count.saturating_sub(tasks.workers.len() as u64) {
         0 => format!("\n{table}"),
         more => format!("\n{table}and {} more\n", count(more)),
+    }
+}
+
+fn worker_state(worker: &WorkerInfo) -> Cell {
+    match worker {
+        WorkerInfo { is_excluded: true, .. } => Cell::styled("excluded", NOTE),
+        WorkerInfo { is_draining: true, .. } => Cell::styled("draining", NOTE),
+        WorkerInfo { is_on_probation: true, .. } => Cell::styled("probation", BAD),
+        _ => "active".into(),
     }
 }
 

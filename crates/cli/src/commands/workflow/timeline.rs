@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anstyle::Style;
 use clusterluck::control::{OperationInfo, RunInfo, RunJournal, ScheduleInfo};
-use clusterluck::workflow::TASK_PREFIX;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use super::list::{between, plain_width, status, style};
+use super::queues::awaited;
 use crate::clock::rfc_3339;
 use crate::render::table::{Cell, Table};
 use crate::render::text::{BAD, FAINT, NOTE, STRONG, count, counted, fitted, on_one_line, printable, span};
@@ -80,7 +80,13 @@ fn facts(RunJournal { run, input, now_ms, build, view, signals, .. }: &RunJourna
         ("schedule", schedule.and_then(|schedule| schedule.line.clone()), 2),
         ("next", next, 1),
         ("overlap", schedule.map(|schedule| schedule.overlap.clone()), 1),
-        ("queue", run.queue.as_ref().map(|queue| format!("waits for a permit of `{queue}`")), 2),
+        (
+            "queue",
+            run.queue
+                .as_ref()
+                .map(|queue| format!("waits for {}", awaited(queue, run.bottleneck.as_deref()))),
+            2,
+        ),
         ("stopping", stopping, 2),
         ("label", run.label.clone(), 2),
         ("parent", run.parent.clone(), REASON_LINES_MAX),
@@ -191,7 +197,13 @@ fn notes(shown: &RunJournal, operation: &OperationInfo, shows_values: bool) -> V
             }),
             NOTE,
         ),
-        (operation.queue.as_deref().map(awaited), FAINT),
+        (
+            operation
+                .queue
+                .as_ref()
+                .map(|queue| format!("waits for {}", awaited(queue, operation.bottleneck.as_deref()))),
+            FAINT,
+        ),
         (operation.worker.as_ref().map(|worker| format!("runs on the worker `{worker}`")), FAINT),
         (
             last_error.as_ref().filter(|_| error.is_none()).map(|error| format!("last error: {error}")),
@@ -213,13 +225,6 @@ fn notes(shown: &RunJournal, operation: &OperationInfo, shows_values: bool) -> V
         ),
     ];
     notes.into_iter().filter_map(|(note, style)| Some((note?, style))).collect()
-}
-
-fn awaited(queue: &str) -> String {
-    match queue.strip_prefix(TASK_PREFIX) {
-        Some(task) => format!("waits for a worker of `{task}`"),
-        None => format!("waits for a permit of `{queue}`"),
-    }
 }
 
 /// The time that the bars span.

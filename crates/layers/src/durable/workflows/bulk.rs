@@ -61,6 +61,7 @@ impl DurableLayer {
             RunsAction::Count => None,
             RunsAction::Cancel => Some(Action::Cancel),
             RunsAction::Terminate => Some(Action::Terminate),
+            RunsAction::Retry => Some(Action::Retry),
             RunsAction::Delete => Some(Action::Delete),
             RunsAction::Resume(choices) => Some(Action::Resume(resume(&choices))),
             _ => return Err(invalid("this node does not know that change of runs")),

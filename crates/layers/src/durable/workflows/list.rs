@@ -10,7 +10,8 @@ use futures_util::{StreamExt, stream};
 use serde::de::DeserializeOwned;
 use workflow::{Error, Status};
 
-use super::info::{run_info, undescribed};
+use super::bottlenecks::Bottlenecks;
+use super::info::undescribed;
 use super::{named, not_spawned, now_ms, since_1970_ms};
 use crate::durable::DurableLayer;
 use crate::durable::names::{failure, invalid};
@@ -59,10 +60,11 @@ impl DurableLayer {
         keys: Vec<(SystemTime, String)>,
     ) -> Vec<RunInfo> {
         let (kind, runs) = (&section.kind.name, &self.runs(&section.kind.name));
+        let bottlenecks = &Bottlenecks::new(self.service.caller());
         let describe = |(time, key): (SystemTime, String)| async move {
             let obstacle = match section.kind.is_spawned {
                 true => match runs.key(&key).describe().await {
-                    Ok(summary) => return Some(brief(run_info(kind, &key, summary))),
+                    Ok(summary) => return Some(brief(bottlenecks.run_info(kind, &key, summary).await)),
                     Err(Error::NotFound) => return None,
                     Err(error) => error.to_string(),
                 },

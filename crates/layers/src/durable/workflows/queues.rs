@@ -48,6 +48,8 @@ impl DurableLayer {
             }
             Some(QueueChange::ResetLimits(None)) => queue.reset_limits().await,
             Some(QueueChange::ResetLimits(Some(tenant))) => queue.reset_tenant_limits(&tenant).await,
+            Some(QueueChange::ExcludeWorker(name)) => queue.exclude_worker(&name).await,
+            Some(QueueChange::IncludeWorker(name)) => queue.include_worker(&name).await,
             Some(_) => return Err(invalid("this node does not know that change of a queue")),
         };
         match summary {

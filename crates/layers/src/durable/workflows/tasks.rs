@@ -6,9 +6,9 @@ use control::metrics::{Kind, Metric, Sample, count, metric};
 use control::{Finding, Severity, TaskInfo, WorkerInfo};
 use durable::{Caller, Service};
 use futures_util::future::join_all;
-use workflow::{QUEUE_PREFIX, QueueSummary, TASK_PREFIX, TaskSummary, WorkerSummary};
+use workflow::{Bottleneck, QUEUE_PREFIX, QueueSummary, TASK_PREFIX, TaskSummary, WorkerSummary};
 
-use super::findings::command;
+use super::findings::{command, quoted};
 use super::stuck::describe_queue;
 
 /// Each node that declares a task reports the whole cluster's values, so that an autoscaler may read any of them.
@@ -30,7 +30,9 @@ pub(in crate::durable) async fn measure(service: &Service) -> Vec<Metric> {
         gauge("task_workers", "Workers of the task, including draining ones", |_, tasks| {
             count(tasks.worker_count)
         }),
-        gauge("task_slots", "Slots of the workers that are not draining", |_, tasks| count(tasks.slots)),
+        gauge("task_slots", "Slots of the workers that are not draining or excluded", |_, tasks| {
+            count(tasks.slots)
+        }),
         gauge("task_waiting", "Attempts that wait for a worker or a limit", |queue, _| count(queue.waiting)),
         gauge("task_running", "Attempts that are assigned to workers", |queue, _| count(queue.running)),
         gauge("task_overdue", "Attempts that ignore a timeout or a cancellation", |_, tasks| {
@@ -53,7 +55,10 @@ pub(super) fn findings(name: &str, queue: &QueueSummary) -> Vec<Finding> {
         return Vec::new();
     };
     let unserved = unserved(task, tasks).filter(|_| !queue.is_paused);
-    unserved.into_iter().chain(overdue(task, tasks)).collect()
+    [unserved, overdue(task, tasks), failing(task, tasks), limited(name, task, queue, tasks)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 pub(super) fn info(tasks: TaskSummary) -> TaskInfo {
@@ -62,6 +67,7 @@ pub(super) fn info(tasks: TaskSummary) -> TaskInfo {
     info.slots = tasks.slots;
     info.overdue = tasks.overdue;
     info.oldest_ms = tasks.oldest_ms;
+    info.excluded = tasks.excluded;
     info.workers = tasks.workers.into_iter().map(worker_info).collect();
     info
 }
@@ -74,6 +80,10 @@ fn worker_info(worker: WorkerSummary) -> WorkerInfo {
     info.overdue = worker.overdue;
     info.is_draining = worker.is_draining;
     info.silent_ms = worker.silent_ms;
+    info.succeeded = worker.succeeded;
+    info.failed = worker.failed;
+    info.is_on_probation = worker.is_on_probation;
+    info.is_excluded = worker.is_excluded;
     info
 }
 
@@ -89,7 +99,7 @@ fn unserved(task: &str, tasks: &TaskSummary) -> Option<Finding> {
     if Duration::from_millis(tasks.oldest_ms?.min(tasks.unserved_ms?)) < UNSERVED_AFTER {
         return None;
     }
-    let workers = if tasks.worker_count == 0 { "no worker" } else { "only draining workers" };
+    let workers = if tasks.worker_count == 0 { "no worker" } else { "only draining or excluded workers" };
     let problem = format!("has had a backlog for over a minute, and has {workers}");
     let advice =
         format!("start a worker for it, or check the workers' logs; see {}", command("tasks", &[task]));
@@ -99,7 +109,7 @@ fn unserved(task: &str, tasks: &TaskSummary) -> Option<Finding> {
 fn overdue(task: &str, tasks: &TaskSummary) -> Option<Finding> {
     let worker = tasks.workers.iter().find(|worker| worker.overdue > 0)?;
     let problem = format!(
-        "has an attempt on the worker {:?} that has ignored its timeout or cancellation for over a minute",
+        "has an attempt on the worker {:?} that has ignored its timeout or cancellation",
         worker.name
     );
     let advice = format!(
@@ -107,6 +117,35 @@ fn overdue(task: &str, tasks: &TaskSummary) -> Option<Finding> {
         command("tasks", &[task])
     );
     Some(Finding::new("task-overdue", Severity::Warning, &subject(task), problem, &advice))
+}
+
+fn failing(task: &str, tasks: &TaskSummary) -> Option<Finding> {
+    let worker = tasks.workers.iter().find(|worker| worker.is_on_probation && !worker.is_excluded)?;
+    let problem =
+        format!("keeps failing on the worker {:?}, although other workers complete it", worker.name);
+    let exclude = command(&format!("tasks --exclude={}", quoted(&worker.name)), &[task]);
+    let advice = format!("check that worker's log and machine; {exclude} takes it out");
+    Some(Finding::new("worker-failing", Severity::Warning, &subject(task), problem, &advice))
+}
+
+/// More workers would not shorten such a backlog. A pause and a limit of 0 are reported as for any queue.
+fn limited(name: &str, task: &str, queue: &QueueSummary, tasks: &TaskSummary) -> Option<Finding> {
+    if Duration::from_millis(tasks.oldest_ms?) < UNSERVED_AFTER || queue.running >= tasks.slots {
+        return None;
+    }
+    let limit = queue.tenants.iter().find_map(|tenant| match tenant.bottleneck? {
+        Bottleneck::Concurrency if queue.running > 0 => Some("its concurrency limit".to_owned()),
+        Bottleneck::Rate => Some("its rate limit".to_owned()),
+        Bottleneck::TenantConcurrency if tenant.running > 0 => {
+            Some(format!("the concurrency limit of its tenant {:?}", tenant.name))
+        }
+        Bottleneck::TenantRate => Some(format!("the rate limit of its tenant {:?}", tenant.name)),
+        _ => None,
+    })?;
+    let problem =
+        format!("has had a backlog for over a minute, which waits for {limit} while workers have free slots");
+    let advice = format!("if that is not intended, raise the limit with {}", command("queue", &[name]));
+    Some(Finding::new("task-limited", Severity::Warning, &subject(task), problem, &advice))
 }
 
 fn subject(task: &str) -> String {
@@ -143,6 +182,42 @@ mod tests {
             tasks.unserved_ms = unserved_ms;
             assert_eq!(found(tasks, is_paused).first().map(|finding| finding.code.as_str()), code, "{case}");
         }
+    }
+
+    #[test]
+    fn an_old_backlog_beside_free_slots_names_its_limit() {
+        for (bottleneck, oldest_ms, slots, limit) in [
+            (Bottleneck::TenantRate, 60_000, 2, Some(r#"the rate limit of its tenant "acme""#)),
+            (Bottleneck::Concurrency, 60_000, 2, Some("its concurrency limit")),
+            (Bottleneck::Concurrency, 59_999, 2, None),
+            (Bottleneck::Concurrency, 60_000, 1, None),
+            (Bottleneck::Worker, 60_000, 2, None),
+        ] {
+            let mut tenant = workflow::TenantSummary::default();
+            tenant.name = "acme".to_owned();
+            tenant.bottleneck = Some(bottleneck);
+            let mut queue = QueueSummary::default();
+            queue.running = 1;
+            queue.tenants.push(tenant);
+            let tasks = queue.tasks.insert(TaskSummary::default());
+            tasks.oldest_ms = Some(oldest_ms);
+            tasks.slots = slots;
+            let finding = findings("task:encode", &queue).pop();
+            assert_eq!(finding.is_some(), limit.is_some(), "{finding:?}");
+            assert!(finding.zip(limit).is_none_or(|(finding, limit)| finding.problem.contains(limit)));
+        }
+    }
+
+    #[test]
+    fn a_worker_on_probation_is_reported_until_it_is_excluded() {
+        let mut worker = WorkerSummary::default();
+        worker.name = "gpu 1".to_owned();
+        worker.is_on_probation = true;
+        let mut tasks = TaskSummary::default();
+        tasks.workers.push(worker);
+        assert!(format!("{:?}", found(tasks.clone(), false)).contains("tasks --exclude='gpu 1' encode"));
+        tasks.workers[0].is_excluded = true;
+        assert_eq!(found(tasks, false), []);
     }
 
     #[test]
