@@ -182,6 +182,10 @@ fn task_summary(tasks: &TaskSummary) -> serde_json::Value {
             "overdue": worker.overdue,
             "is_draining": worker.is_draining,
             "silent": time(worker.silent_ms),
+            "succeeded": worker.succeeded,
+            "failed": worker.failed,
+            "is_on_probation": worker.is_on_probation,
+            "is_excluded": worker.is_excluded,
         })
     });
     json!({

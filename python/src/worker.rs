@@ -156,6 +156,15 @@ impl Attempt {
         self.attempt.timeout().as_secs_f64()
     }
 
+    /// As JSON.
+    fn checkpoint(&self) -> PyResult<Option<String>> {
+        let value = self
+            .attempt
+            .checkpoint::<Value>()
+            .map_err(|failure| PyValueError::new_err(failure.to_string()))?;
+        Ok(value.map(|value| value.to_string()))
+    }
+
     /// Why it must stop, if it must.
     fn stop_reason(&self) -> PyResult<Option<String>> {
         // A forked child would never learn of a stop.

@@ -150,8 +150,8 @@ def test_a_failure_can_set_the_time_of_its_retry(client: Client, serve: Serve) -
 
 @pytest.mark.parametrize("wrong", ["type", "size", "surrogate", "progress", "large progress"])
 def test_a_value_that_cannot_be_recorded_fails_without_a_retry(client: Client, serve: Serve, wrong: str) -> None:
-    values: dict[str, Any] = {"type": 5, "size": "x" * 300_000, "surrogate": "\udcff", "progress": object()}
-    values["large progress"] = values["size"]
+    values: dict[str, Any] = {"type": 5, "size": "x" * (16 << 20), "surrogate": "\udcff", "progress": object()}
+    values["large progress"] = "x" * 300_000
     attempts = []
 
     def produce(_: None, task: Task) -> str:
@@ -198,6 +198,70 @@ def test_a_cancelled_run_waits_until_its_task_has_stopped(client: Client, serve:
     may_end.set()
     assert "cancelled" in error_of(run)
     assert "50ms" in error_of(chore(client, timeout_ms=50))
+
+
+def test_an_attempt_ends_only_after_the_thread_that_it_awaited(client: Client, serve: Serve) -> None:
+    begun, cancelled, may_end = threading.Event(), threading.Event(), threading.Event()
+
+    def block() -> None:
+        begun.set()
+        may_end.wait()
+
+    async def infer(value: str) -> None:
+        if value == "long":
+            try:
+                await asyncio.to_thread(block)
+            finally:
+                cancelled.set()
+
+    serve(infer, slots=2)
+    run = chore(client, "long")
+    assert begun.wait(PATIENCE)
+    run.cancel(timeout=PATIENCE)
+    assert cancelled.wait(PATIENCE)
+    chore(client, "short").result()  # an outcome of the first would have arrived by now
+    stopping = run.describe().stopping
+    may_end.set()
+    assert stopping == 1
+    assert "cancelled" in error_of(run)
+
+
+def test_a_process_and_its_children_end_with_their_attempt(client: Client, serve: Serve) -> None:
+    started: list[Any] = []
+
+    def encode(_: None, task: Task) -> None:
+        started.append(task.spawn(["sh", "-c", "sleep 3600 & echo begun; wait"], stdout=subprocess.PIPE))
+        started[0].wait()
+
+    serve(encode)
+    run = chore(client)
+    until(lambda: started)
+    with started[0].stdout as output:
+        assert output.readline() == b"begun\n"
+        run.cancel(timeout=PATIENCE)
+        assert "cancelled" in error_of(run)
+        assert started[0].returncode == -signal.SIGKILL
+        assert output.read() == b""  # `sleep` has closed it too
+
+
+def test_a_retry_reads_its_checkpoint_and_reaches_the_store(client: Client, serve: Serve) -> None:
+    def resume(_: None, task: Task) -> str:
+        price = task.checkpoint(Price)
+        if price is None:
+            task.emit(Price(amount=Decimal("1.10")))
+            raise Failure("down")
+        return f"{price.amount} after {workers(task.client)[0].failed} failure"
+
+    serve(resume)
+    assert chore(client).result() == "1.10 after 1 failure"
+
+
+def test_a_large_result_is_recorded(client: Client, serve: Serve) -> None:
+    serve(lambda _: "x" * 2_000_000)
+    run = chore(client)
+    until(lambda: run.describe().reason)  # the run itself may not return as much
+    assert "its result cannot be recorded" in str(run.describe().reason)
+    run.terminate(timeout=PATIENCE)
 
 
 def test_slots_limit_the_tasks_and_a_drain_without_time_returns_them(client: Client, serve: Serve) -> None:

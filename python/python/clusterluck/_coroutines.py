@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from clusterluck import _context
+from clusterluck import _context, _offspring
 from clusterluck._errors import Error
 from clusterluck._threads import this_thread
 
@@ -76,6 +76,7 @@ class Coroutines:
 
     def _start_loop(self) -> asyncio.AbstractEventLoop:
         loop = asyncio.new_event_loop()
+        loop.set_default_executor(_offspring.Executor(thread_name_prefix="asyncio"))
         threading.Thread(target=self._serve, args=[loop], name="clusterluck-asyncio", daemon=True).start()
         self._own_loop = loop
         return loop

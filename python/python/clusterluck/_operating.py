@@ -88,6 +88,12 @@ class WorkerSummary:
     is_draining: bool
     silent: float
     """About how many seconds ago it last polled."""
+    succeeded: int = 0
+    """How many of its attempts have succeeded, since the queue's leader has known it."""
+    failed: int = 0
+    is_on_probation: bool = False
+    """It keeps failing tasks that other workers complete, and gets one at a time."""
+    is_excluded: bool = False
 
 
 @dataclass(frozen=True)

@@ -2,12 +2,18 @@
 
 import asyncio
 import inspect
+import subprocess
 from collections.abc import Callable
-from typing import Any, Literal, get_type_hints
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_type_hints
 
-from clusterluck import _context, _native, _values
+from clusterluck import _context, _native, _offspring, _values
 from clusterluck._coroutines import Coroutines
 from clusterluck._logging import log
+
+if TYPE_CHECKING:
+    from clusterluck._client import Client
+
+T = TypeVar("T")
 
 RETRY_AFTER_MAX = 365 * 86_400
 """In seconds. A longer delay is probably a time since 1970."""
@@ -51,8 +57,10 @@ class Stopped(BaseException):
 class Task:
     """One attempt of a task. Any thread may use it."""
 
-    def __init__(self, attempt: _native.Attempt) -> None:
+    def __init__(self, attempt: _native.Attempt, client: "Client | None" = None) -> None:
         self._attempt = attempt
+        self._client = client
+        self._offspring = _offspring.Offspring(lambda: attempt.stop_reason() is not None)
         self.idempotency_key = attempt.idempotency_key
         """The same for all attempts of this task, on any worker."""
         self.attempt = attempt.number
@@ -66,13 +74,40 @@ class Task:
         self.timeout = attempt.timeout
         """How many seconds it may take."""
 
+    @property
+    def client(self) -> "Client":
+        """The client of its worker, through which it calls the app's servers."""
+        if self._client is None:
+            raise RuntimeError("the task has no worker")
+        return self._client
+
+    def checkpoint(self, type_: type[T]) -> T | None:
+        """The last value of progress that the run has stored from an earlier attempt, which may have got further.
+
+        Raises a `Failure` if it has another type.
+        """
+        try:
+            text = self._attempt.checkpoint()
+            value: T | None = None if text is None else _values.load(text, type_)
+        except ValueError as error:
+            raise Failure(f"its checkpoint does not fit the worker's function: {error}") from None
+        return value
+
+    def spawn(self, arguments: Any, **options: Any) -> subprocess.Popen[Any]:
+        """Like `subprocess.Popen`. The process and its children are killed when the attempt must stop or has returned.
+
+        Raises `Stopped` as `check` does.
+        """
+        self.check()
+        return self._offspring.spawn(arguments, options)
+
     def check(self) -> None:
         """Raises `Stopped` if the attempt must stop. Call it often, because nothing else can end a thread."""
         if (reason := self._attempt.stop_reason()) is not None:
             raise Stopped(reason)
 
     def emit(self, value: object) -> None:
-        """Appends a value to the run's progress. It blocks only while 64 values are on their way.
+        """Appends a value to the run's progress. It blocks only while 1,024 values wait to be stored.
 
         Raises `Stopped` as `check` does, and a permanent `Failure` if the value has no JSON form or is over 256 KiB.
         """
@@ -109,18 +144,16 @@ class Function:
         _values.check(self._input, f"the input of `{name}`")
         _values.check(self._result, f"the result of `{name}`")
 
-    def execute(self, attempt: _native.Attempt, work: _native.Work, coroutines: Coroutines) -> None:
+    def execute(
+        self, attempt: _native.Attempt, work: _native.Work, coroutines: Coroutines, client: "Client | None" = None
+    ) -> None:
         """Runs an attempt in this thread, and reports its outcome."""
         assert work.text is not None
         _context.work.set(work)  # its calls continue the run's trace
-        task = Task(attempt)
+        task = Task(attempt, client)
         try:
             task.check()
-            value = self._read(work.text)
-            result = self._function(value, task) if self._takes_task else self._function(value)
-            if inspect.iscoroutine(result):
-                result = coroutines.run(result, lambda: attempt.stop_reason() is not None)
-            self._succeed(attempt, result)
+            self._succeed(attempt, self._call(self._read(work.text), task, coroutines))
         except Failure as failure:
             attempt.fail(_text(failure), failure._sort, failure._retry_after)
             log.warning("the task `%s` of %s has failed: %s", task.operation, task.run, _text(failure))
@@ -129,6 +162,21 @@ class Function:
             attempt.fail(stop_reason or f"{type(error).__name__}: {_text(error)}", "transient", None)
             if stop_reason is None:
                 log.exception("the task `%s` of %s has raised an exception", task.operation, task.run)
+
+    def _call(self, value: Any, task: Task, coroutines: Coroutines) -> object:
+        """After a failure it also waits for the attempt's threads, because a retry would run beside them."""
+        offspring = task._offspring
+        _offspring.current.set(offspring)
+        try:
+            result = self._function(value, task) if self._takes_task else self._function(value)
+            if inspect.iscoroutine(result):
+                result = coroutines.run(result, lambda: task._attempt.stop_reason() is not None)
+        except BaseException:
+            offspring.end_processes()
+            offspring.wait_for_threads()
+            raise
+        offspring.end_processes()
+        return result
 
     def _read(self, text: str) -> Any:
         try:

@@ -46,7 +46,7 @@ class Worker:
     """The functions of some kinds of tasks. It connects when it is started, so a module may create it at its import.
 
     It runs up to `slots` tasks of each kind at the same time. Operators see its `name`, by default the variable
-    `HOSTNAME` or its client's id, with its process id. The other arguments are those of a `Client`.
+    `HOSTNAME` or the host's name, with its process id. The other arguments are those of a `Client`.
     """
 
     _started: tuple[Client, _native.Worker] | None = None
@@ -123,7 +123,7 @@ class Worker:
             raise
         self._started = client, worker
         _start_thread("log", _forward_log, client._native)
-        _start_thread("worker", self._dispatch, worker)
+        _start_thread("worker", self._dispatch, worker, client)
 
     def drain(self, within: float | None = None) -> None:
         """Takes no further tasks, waits for the running ones, and disconnects. A stopped worker ignores it.
@@ -160,13 +160,13 @@ class Worker:
         if interrupted:
             raise Unfinished(interrupted)
 
-    def _dispatch(self, worker: _native.Worker) -> None:
+    def _dispatch(self, worker: _native.Worker, client: Client) -> None:
         """Gives each attempt a thread, until the client is closed. The slots limit their number."""
         with contextlib.closing(Coroutines()) as coroutines, contextlib.suppress(Error):
             while begun := worker.next():
                 attempt, work = begun
                 try:
-                    _start_thread("task", self._functions[work.name].execute, attempt, work, coroutines)
+                    _start_thread("task", self._functions[work.name].execute, attempt, work, coroutines, client)
                 except RuntimeError as error:
                     attempt.fail(f"its worker cannot start a thread: {error}", "transient", None)
 
