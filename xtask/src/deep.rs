@@ -47,6 +47,8 @@ enum Kind {
     Operations,
     /// Tasks on workers that are killed, cut off and drained, under all faults
     Workers,
+    /// Fleets whose workers are sick, outdated, hung, preempted, or back after a silence
+    Fleet,
     /// Collections, indexes and streams in the simulation, under all faults
     Collections,
     /// Transactions in the simulation, under all faults
@@ -115,6 +117,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::Durable => world::run(root, "durable", limit, seed, seeds)?,
         Kind::Factor => world::run(root, "factor", limit, seed, seeds)?,
         Kind::StoreVersion => world::run(root, "upgrade", limit, seed, seeds)?,
+        Kind::Fleet => world::run(root, "fleet", limit, seed, seeds)?,
         Kind::Workers => world::run(root, "workers", limit, seed, seeds)?,
         Kind::Operations => world::run(root, "operations", limit, seed, seeds)?,
         Kind::Upkeep => world::run(root, "upkeep", limit, seed, seeds)?,

@@ -12,6 +12,7 @@
 pub mod archive;
 pub mod bank;
 pub mod collections;
+pub mod fleet;
 pub mod harness;
 pub mod health;
 mod holds;

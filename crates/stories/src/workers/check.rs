@@ -14,7 +14,7 @@ pub struct Observed {
     pub attempts: Vec<Attempt>,
     /// For each process of a worker: its start, and its probes that the queue has answered.
     pub contacts: Vec<Vec<Contact>>,
-    /// The most permits that the queue has shown as held.
+    /// The most permits that the queue has shown as granted. A worker that comes back with an attempt gets no grant.
     pub most_permits: u64,
     /// The tickets that were held or waiting after all runs had ended.
     pub leaked_tickets: u64,
@@ -142,9 +142,7 @@ impl Observed {
             later.run == run && (has_new_key || undoes_it) && self.is_connected(later, later.began)
         };
         require(!self.attempts[index..].iter().any(voids_it), "a result has the present idempotency key")?;
-        // The values of a lost attempt are discarded, even if its late success counts.
-        let may_be_late = source.process.is_some_and(|process| self.has_had_outage(process));
-        require(values == vec![index; emitted as usize] || (values.is_empty() && may_be_late), EXACT)
+        require(values == vec![index; emitted as usize], EXACT)
     }
 
     /// Whether it is on a worker that the queue has had no reason to count as lost by then.
@@ -162,12 +160,6 @@ impl Observed {
         }
         heard + OUTAGE
     }
-
-    /// Its death counts too, because its last message may arrive much later.
-    fn has_had_outage(&self, process: usize) -> bool {
-        let last = self.contacts.iter().flatten().map(|contact| contact.sent).max().unwrap_or_default();
-        last >= self.first_outage(process)
-    }
 }
 
 impl Attempt {
@@ -177,7 +169,9 @@ impl Attempt {
 }
 
 /// For each operation, the attempt of each value that is not discarded. No value may be missing, repeated or among those of another attempt.
-fn standing_values(progress: &[Progress<(usize, u32)>]) -> Result<BTreeMap<&str, Vec<usize>>, &'static str> {
+pub(crate) fn standing_values(
+    progress: &[Progress<(usize, u32)>],
+) -> Result<BTreeMap<&str, Vec<usize>>, &'static str> {
     let mut standing = BTreeMap::<_, Vec<_>>::new();
     for update in progress {
         if let Progress::Value(operation, (attempt, number)) = update {
@@ -195,7 +189,7 @@ pub(super) fn tenant(run: &str) -> &str {
     &run[..1]
 }
 
-fn require(holds: bool, promise: &'static str) -> Verdict {
+pub(crate) fn require(holds: bool, promise: &'static str) -> Verdict {
     if holds { Ok(()) } else { Err(promise) }
 }
 

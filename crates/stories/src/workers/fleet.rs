@@ -81,7 +81,8 @@ async fn probe(load: Load, process: usize, store: Caller) {
             let answered = load.world.elapsed();
             let observed = &mut load.shared().observed;
             observed.contacts[process].push(Contact { sent, answered });
-            observed.most_permits = observed.most_permits.max(queue.running);
+            let granted = queue.permits.iter().filter(|permit| !permit.is_reinstated).count();
+            observed.most_permits = observed.most_permits.max(granted as u64);
         }
     }
 }

@@ -58,4 +58,4 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
 }
 
 /// These are only counted, because a round of 50 seeds may miss them by chance.
-const RARE_BRANCHES: [&str; 2] = ["a late success of a task counts", fleet::INTERRUPTED];
+const RARE_BRANCHES: [&str; 2] = ["a lost attempt comes back, and goes on", fleet::INTERRUPTED];

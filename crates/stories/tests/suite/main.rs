@@ -6,6 +6,7 @@ mod audits;
 mod backups;
 mod bank;
 mod collections;
+mod fleet;
 mod layers;
 #[path = "../../../durable/tests/suite/one_seed.rs"]
 mod one_seed;
