@@ -1,5 +1,6 @@
 //! Durable calls over HTTP. Each caller has a connection to one of the three nodes.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ type Route = fn(&Ports) -> u16;
 pub async fn measure() -> Result<(), Failure> {
     println!("durable calls over HTTP, {CALLERS} callers");
     let routes: [Route; 2] = [|ports| ports.listed, |ports| ports.by_hand];
-    let pairs = alternate(PAIRS, routes, our_rate).await?;
+    let pairs =
+        alternate(PAIRS, routes, async |route| our_rate(&std::env::current_exe()?, route).await).await?;
     print_pairs(["listed", "by hand"], "/s", &pairs);
     let ours = median(&mut Vec::from_iter(pairs.iter().map(|[listed, _]| *listed)));
     match rate_of_restate().await {
@@ -28,8 +30,18 @@ pub async fn measure() -> Result<(), Failure> {
     Ok(())
 }
 
-async fn our_rate(route: Route) -> Result<f64, Failure> {
-    let (nodes, ports) = program::start().await?;
+/// The listed route of this build, beside that of another.
+pub async fn compare(other: &Path) -> Result<(), Failure> {
+    println!("durable calls over HTTP, {CALLERS} callers (target: ≥ 0.97 ×)");
+    let programs = [&std::env::current_exe()?, other];
+    let pairs =
+        alternate(PAIRS, programs, async |program| our_rate(program, |ports| ports.listed).await).await?;
+    print_pairs(["this build", "the other"], "/s", &pairs);
+    Ok(())
+}
+
+async fn our_rate(program: &Path, route: Route) -> Result<f64, Failure> {
+    let (nodes, ports) = program::start(program).await?;
     let mut connections = Vec::new();
     for port in ports.iter().map(route).cycle().take(CALLERS) {
         connections.push(Mutex::new(Connection::open(port).await?));

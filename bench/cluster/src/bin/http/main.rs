@@ -1,6 +1,6 @@
 //! Measures the edge of a service: `cargo xtask bench http [ROW]...`. The default is all rows.
 //!
-//! Each sample has a new store of three processes and two shards.
+//! Each sample has a new store of three processes and two shards. `--released` (or `--beside PROGRAM`) instead compares calls with the latest release.
 //!
 //! | row | measures |
 //! |---|---|
@@ -22,6 +22,7 @@ async fn main() -> Result<(), Failure> {
         [role, id, _layer, folder, seeds @ ..] if role == "node" => {
             return program::node(id, folder, seeds).await;
         }
+        [flag, other] if flag == "--beside" => return calls::compare(other.as_ref()).await,
         [] => ROWS.to_vec(),
         rows => rows.iter().map(String::as_str).collect(),
     };

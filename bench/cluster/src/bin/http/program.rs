@@ -52,8 +52,8 @@ pub struct Ports {
     pub by_hand: u16,
 }
 
-pub async fn start() -> Result<(Nodes, Vec<Ports>), Failure> {
-    let mut nodes = Nodes::start(3, Layer::Custom)?;
+pub async fn start(program: &std::path::Path) -> Result<(Nodes, Vec<Ports>), Failure> {
+    let mut nodes = Nodes::start_program(program.to_owned(), 3, Layer::Custom)?;
     let mut ports = Vec::new();
     for process in &mut nodes.processes {
         let mut port = || Ok::<u16, Failure>(block_in_place(|| process.line())?.parse()?);

@@ -19,7 +19,7 @@ pub async fn measure() -> Result<(), Failure> {
 
 /// Each stream must get each entry of its room, in order.
 async fn many() -> Result<(), Failure> {
-    let (nodes, ports) = program::start().await?;
+    let (nodes, ports) = program::start(&std::env::current_exe()?).await?;
     let (node, port) = (&nodes.processes[0], ports[0].listed);
     println!("a node's memory with {STREAMS} streams of {ROOMS} logs\n  before: {} MB", node.resident_mb());
     let mut streams = Vec::new();
@@ -50,7 +50,7 @@ async fn many() -> Result<(), Failure> {
 
 /// The median in milliseconds. The entries are many times what a socket's buffers hold.
 async fn delay(stalled: usize) -> Result<f64, Failure> {
-    let (nodes, ports) = program::start().await?;
+    let (nodes, ports) = program::start(&std::env::current_exe()?).await?;
     let port = ports[0].listed;
     let mut streams = Vec::new();
     for _ in 0..=stalled {

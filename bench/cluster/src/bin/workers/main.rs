@@ -22,14 +22,18 @@
 //! | `kill` | the time until the last task of a killed worker begins elsewhere |
 //! | `idle` | the entries in the store's logs with 200 idle workers (`--idle-workers`), and with none |
 //! | `memory` | a node's resident memory with 100,000 waiting tasks (`--backlog`), beside as many waiting steps |
+//! | `large-inputs` | the same with 1,000 inputs of 2 MiB |
 //!
 //! Rows whose target is a worst case print each sample. The default is all rows.
+//!
+//! `--released` (or `--beside PROGRAM`) instead [compares](releases) this build with the latest release, and runs the workers of each on the nodes of the other.
 
 mod blocking;
 mod faults;
 mod notes;
 mod program;
 mod rates;
+mod releases;
 mod store;
 mod temporal;
 mod waiting;
@@ -53,6 +57,7 @@ async fn main() -> Result<(), Failure> {
     match &arguments[..] {
         [role, id, _layer, folder, seeds @ ..] if role == "node" => program::node(id, folder, seeds).await,
         [role, cookie, seeds @ ..] if role == "worker" => program::worker(cookie, seeds).await,
+        [flag, other] if flag == "--beside" => releases::compare(other.as_ref()).await,
         _ => {
             let options = Options::parse(arguments.into_iter())?;
             for row in &options.rows {
@@ -78,6 +83,7 @@ async fn measure(row: &str, options: &Options) -> Result<(), Failure> {
         "kill" => repeat(once, faults::kill).await,
         "idle" => repeat(once, async || waiting::idle(options.idle_workers).await).await,
         "memory" => waiting::memory(once, options.backlog).await,
+        "large-inputs" => repeat(once, waiting::large_inputs).await,
         _ => unreachable!("the options have only known rows"),
     }
 }
@@ -120,4 +126,4 @@ async fn repeat(samples: usize, sample: impl AsyncFn() -> Result<(), Failure>) -
 }
 
 const TIMED: [&str; 6] = ["blocked-async", "blocking-step", "isolation", "tasks", "temporal", "latency"];
-const COUNTED: [&str; 5] = ["restart-nodes", "restart-workers", "kill", "idle", "memory"];
+const COUNTED: [&str; 6] = ["restart-nodes", "restart-workers", "kill", "idle", "memory", "large-inputs"];

@@ -4,11 +4,12 @@ use std::io::stdin;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use clusterluck::app::App;
 use clusterluck::durable::names::Server;
 use clusterluck::worker::{Attempt, Task, Worker};
 use clusterluck::workflow::names::Flow;
-use clusterluck::workflow::{self, Limits, Workflow};
+use clusterluck::workflow::{self, Limits, Retry, Workflow};
 use clusterluck::{Builder, Client, client};
 use clusterluck_bench_cluster::counter::{self, Counter};
 use clusterluck_bench_cluster::{Failure, PATIENCE, flows, nodes};
@@ -24,11 +25,17 @@ pub const BLOCKING_STEP: Flow<Block, ()> = Flow::named("blocking-step");
 pub const TASKS: &str = "queued-tasks";
 /// Notes when it requests a task, and returns when that began.
 pub const TIMED: Flow<PathBuf, SystemTime> = Flow::named("timed");
+/// Its task emits this many values.
+pub const IMPORTS: Flow<u32, ()> = Flow::named("imports");
+/// Its task gets this many bytes, and returns them.
+pub const ECHOES: Flow<usize, bool> = Flow::named("echoes");
 pub const JOBS: Flow<Job, ()> = Flow::named("jobs");
 
 pub const EMPTY: Task<(), ()> = Task::named("empty");
 pub const CLOCK: Task<(), SystemTime> = Task::named("clock");
 pub const JOB: Task<Job, ()> = Task::named("job");
+const IMPORT: Task<u32, ()> = Task::named("import");
+pub const ECHO: Task<Bytes, Bytes> = Task::named("echo");
 /// Of each worker. Eight workers have more than the queue has permits.
 pub const SLOTS: u32 = 16;
 
@@ -78,6 +85,8 @@ pub async fn worker(cookie: &str, seeds: &[String]) -> Result<(), Failure> {
         .slots(SLOTS)
         .task(EMPTY, async |(), _| Ok(()))
         .task(CLOCK, async |(), _| Ok(SystemTime::now()))
+        .task(IMPORT, import)
+        .task(ECHO, async |bytes, _| Ok(bytes))
         .task(JOB, job);
     let builder = seeds.iter().fold(Client::builder().cookie_file(cookie), client::Builder::seed);
     let worker = builder.connect_worker(worker).await?;
@@ -91,6 +100,12 @@ fn app() -> App {
         .task(EMPTY, Limits::new().concurrency(flows::PERMITS))
         .task(CLOCK, Limits::new())
         .task(JOB, Limits::new())
+        .task(IMPORT, Limits::new())
+        .task(ECHO, Limits::new())
+        .workflow(IMPORTS, async |wf: Workflow, rows| {
+            wf.task("import", IMPORT, &rows).timeout(10 * PATIENCE).await
+        })
+        .workflow(ECHOES, echo)
         .workflow(BLOCKED_ASYNC, blocked_async)
         .workflow(BLOCKING_STEP, blocking_step)
         .workflow(Flow::named(TASKS), tasks)
@@ -120,6 +135,20 @@ async fn tasks(wf: Workflow, count: u32) -> Result<(), workflow::Failure> {
 async fn timed(wf: Workflow, file: PathBuf) -> Result<SystemTime, workflow::Failure> {
     notes::append(&file, wf.key())?;
     wf.task("clock", CLOCK, &()).await
+}
+
+async fn echo(wf: Workflow, size: usize) -> Result<bool, workflow::Failure> {
+    let mut bytes = vec![0; size];
+    fastrand::Rng::with_seed(0).fill(&mut bytes);
+    let bytes = Bytes::from(bytes);
+    Ok(wf.task("echo", ECHO, &bytes).retry(Retry::default().fail_after(1)).await? == bytes)
+}
+
+async fn import(rows: u32, attempt: Attempt) -> Result<(), workflow::Failure> {
+    for row in 0..rows {
+        attempt.emit(&row).await?;
+    }
+    Ok(())
 }
 
 async fn job(job: Job, attempt: Attempt) -> Result<(), workflow::Failure> {

@@ -89,7 +89,11 @@ async fn steps_per_second(kind: &str, steps: u32) -> Result<f64, Failure> {
 }
 
 async fn runs_per_second(kind: &str, steps: u32, workers: usize) -> Result<f64, Failure> {
-    let store = Store::start(workers).await?;
+    rate_of(&Store::start(workers).await?, kind, steps).await
+}
+
+/// In runs a second.
+pub async fn rate_of(store: &Store, kind: &str, steps: u32) -> Result<f64, Failure> {
     let execute = |steps: u32| {
         let runs = store.runs::<u32, ()>(kind);
         move |_| {

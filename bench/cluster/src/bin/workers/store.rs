@@ -1,5 +1,6 @@
 //! The processes of one sample, and their client.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -18,12 +19,24 @@ pub struct Store {
     pub client: Client,
     pub workers: Vec<Process>,
     pub nodes: Nodes,
+    worker_program: PathBuf,
 }
 
 impl Store {
     pub async fn start(workers: usize) -> Result<Self, Failure> {
-        let nodes = Nodes::start(3, Layer::Custom)?;
-        let mut store = Self { client: nodes.client().await?, workers: Vec::new(), nodes };
+        let program = std::env::current_exe()?;
+        Self::start_builds([&program, &program], workers).await
+    }
+
+    /// With the programs of its nodes and of its workers.
+    pub async fn start_builds([node, worker]: [&Path; 2], workers: usize) -> Result<Self, Failure> {
+        let nodes = Nodes::start_program(node.to_owned(), 3, Layer::Custom)?;
+        let mut store = Self {
+            client: nodes.client().await?,
+            workers: Vec::new(),
+            nodes,
+            worker_program: worker.to_owned(),
+        };
         grow_journals(&store.client).await?;
         // Replicas and leaders move to their places.
         sleep(Duration::from_secs(3)).await;
@@ -37,7 +50,7 @@ impl Store {
 
     pub async fn add_workers(&mut self, count: usize) -> Result<(), Failure> {
         for _ in 0..count {
-            let mut command = Command::new(std::env::current_exe()?);
+            let mut command = Command::new(&self.worker_program);
             command.arg("worker").arg(self.nodes.cookie()).args(self.nodes.addresses());
             let mut worker = Process::spawn(&mut command)?;
             block_in_place(|| worker.line())?;

@@ -5,14 +5,14 @@ use std::time::Duration;
 use clusterluck_bench_cluster::load::{self, Call, Until};
 use clusterluck_bench_cluster::{Failure, PATIENCE, flows};
 use testkit::{Process, until_ok};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use crate::program::{EMPTY, TASKS};
+use crate::program::{ECHO, ECHOES, EMPTY, TASKS};
 use crate::store::Store;
 use crate::{alternate, print_pairs};
 
 pub async fn idle(workers: usize) -> Result<(), Failure> {
-    println!("idle: workers with three kinds of tasks each, for {QUIET:?} (target: no write)");
+    println!("idle: workers with five kinds of tasks each, for {QUIET:?} (target: no write)");
     let mut store = Store::start(0).await?;
     let cpu = |store: &Store| store.nodes.processes.iter().map(Process::cpu).sum::<Duration>();
     for count in [0, workers] {
@@ -42,6 +42,32 @@ pub async fn memory(samples: usize, backlog: usize) -> Result<(), Failure> {
     Ok(())
 }
 
+pub async fn large_inputs() -> Result<(), Failure> {
+    println!(
+        "large-inputs: the largest node, with tasks of {} MiB that wait for a worker",
+        INPUT_BYTES >> 20
+    );
+    let mut store = Store::start(1).await?;
+    let echoes = store.client.get(ECHOES);
+    let began = Instant::now();
+    let is_whole = echoes.key("largest").execute(&((16 << 20) - 16)).await?;
+    println!("  16 MiB to a worker and back: {:.2?}; equal: {is_whole}", began.elapsed());
+    store.workers.clear();
+    let queue = store.client.get(ECHO);
+    queue.pause().await?;
+    for count in 1..=1_000_u64 {
+        echoes.key(count.to_string()).start(&INPUT_BYTES).timeout(PATIENCE).await?;
+        while queue.describe().await?.waiting + UPLOADS < count {
+            sleep(Duration::from_millis(10)).await;
+        }
+        if count.is_multiple_of(250) {
+            let memory = store.nodes.processes.iter().map(Process::resident_mb).max().unwrap_or(0);
+            println!("  {count} tasks: {memory} MiB");
+        }
+    }
+    Ok(())
+}
+
 /// Tasks wait because there is no worker, and steps because their queue is paused.
 async fn resident_mb(kind: &str, backlog: usize) -> Result<f64, Failure> {
     let store = Store::start(0).await?;
@@ -67,3 +93,6 @@ async fn resident_mb(kind: &str, backlog: usize) -> Result<f64, Failure> {
 /// It has several polls of each worker and two checkpoints. Idle threads end after ten seconds.
 const QUIET: Duration = Duration::from_secs(12);
 const FILLERS: usize = 512;
+const INPUT_BYTES: usize = 2 << 20;
+/// How many runs store their inputs at once.
+const UPLOADS: u64 = 8;
