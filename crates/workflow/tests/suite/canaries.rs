@@ -38,6 +38,14 @@ async fn deploy(site: &Site, node: &str, build: Build) {
 /// The inputs of the runs of ten seconds, after the members have settled.
 async fn inputs(site: &Site, ran: &Ran) -> Vec<String> {
     site.world.run_for(12 * SECOND).await;
+    // Begin between two runs. Otherwise the latency of a run at each end would decide whether both count.
+    let earlier = ran.all().len();
+    for _ in 0..6 {
+        if ran.all().len() == earlier {
+            site.world.run_for(SECOND).await;
+        }
+    }
+    site.world.run_for(SECOND).await;
     ran.cleared();
     site.world.run_for(10 * SECOND).await;
     ran.all()
