@@ -261,10 +261,10 @@ impl HandleCall<UpdateTask> for Server {
                 Update::Value(number, value) => self.store_progress(&id, number, &[value], cx).await,
                 Update::Values(first, values) => self.store_progress(&id, first, &values, cx).await,
                 Update::ResultPart(number, part) => {
-                    self.extras.large.add_output_part(offer.ticket.id, number, &part)
+                    self.extras.large.add_output_part(offer.ticket.id, number, &part);
                 }
                 Update::Excused => {
-                    self.change(cx, |mut turn| turn.pending(&id).attempts.deaths.excuse_attempt())
+                    self.change(cx, |mut turn| turn.pending(&id).attempts.deaths.excuse_attempt());
                 }
             }
         }
