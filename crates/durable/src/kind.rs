@@ -66,6 +66,7 @@ pub(crate) struct Options {
     pub(crate) rolls_back_on_err: bool,
     /// Its states agree with those of other keys and with messages, so an older one alone would be wrong.
     pub(crate) forbids_put_back: bool,
+    pub(crate) flushes_for_lists: bool,
     /// Deleting a key frees its idempotency keys.
     pub(crate) has_receipts_per_life: bool,
     /// By the tag of a message, whether a state lets it run before its commit.
@@ -92,6 +93,7 @@ impl Options {
             retry: Retry::default(),
             rolls_back_on_err: false,
             forbids_put_back: false,
+            flushes_for_lists: false,
             has_receipts_per_life: false,
             early: BTreeMap::new(),
             shares_turns: false,
@@ -275,6 +277,14 @@ impl<S: GenServer + Wire> Kind<S> {
     #[must_use]
     pub fn resources(mut self, resources: &Resources) -> Self {
         self.untyped.options.resources = self.untyped.options.resources.or(resources);
+        self
+    }
+
+    /// Without this, [`Durable::flush_messages`](crate::Durable::flush_messages) waits for no message to this kind.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flush_for_lists(mut self) -> Self {
+        self.untyped.options.flushes_for_lists = true;
         self
     }
 

@@ -8,10 +8,10 @@ use netkernel::BoxFuture;
 use tokio::time::Instant;
 
 use super::Client;
-use super::address::DurableAddr;
+use super::address::{Durable, DurableAddr};
 use super::call::DurableCall;
 use crate::error::Error;
-use crate::format::wire::{MessagePlace, Operation};
+use crate::format::wire::{Flush, MessagePlace, Operation};
 
 impl<R: 'static> DurableCall<R> {
     /// Repeats a call whose reply `is_absent`, until no committed message with one of these tags is on its way to the key.
@@ -67,11 +67,34 @@ impl<S> DurableAddr<S> {
     #[doc(hidden)]
     pub async fn lacks_receipt(&self, idempotency_key: &str, timeout: Duration) -> Result<bool, Error> {
         let Some(key) = self.key() else { return Ok(true) };
+        // Another process may have seen the new version, and have acted on it.
+        self.client.forget_version_below(STORE_VERSION);
         if !self.client.has_version(STORE_VERSION, key, self.client.deadline(Some(timeout))).await? {
             return Ok(false);
         }
         let question = Operation::HasReceipt { key: key.clone(), name: idempotency_key.to_owned() };
         Ok(!self.client.ask_within::<bool>(key, &question, Some(timeout)).await?)
+    }
+}
+
+impl<S> Durable<S> {
+    /// Waits until the keys of this kind have handled the messages with these tags that are committed now.
+    #[doc(hidden)]
+    pub async fn flush_messages(&self, tags: &[&str]) -> Result<(), Error> {
+        let (client, kind) = self.parts();
+        let deadline = client.deadline(None);
+        // A kind with an invalid name has no keys.
+        let Ok(any_key) = Key::new(kind, "any") else { return Ok(()) };
+        if !client.has_version(STORE_VERSION, &any_key, deadline).await? {
+            return Ok(());
+        }
+        for place in [MessagePlace::Outbox, MessagePlace::Inbox] {
+            let tags = tags.iter().copied().map(str::to_owned).collect();
+            client
+                .ask_all::<()>(&Operation::Flush(Flush { kind: kind.to_owned(), tags, place }), deadline)
+                .await?;
+        }
+        Ok(())
     }
 }
 
@@ -92,7 +115,7 @@ impl Client {
     }
 }
 
-/// From this version on, all leaders know [`Operation::HasMessage`] and [`Operation::HasReceipt`].
+/// From this version on, all leaders know [`Operation::HasMessage`], [`Operation::Flush`] and [`Operation::HasReceipt`].
 const STORE_VERSION: u32 = 5;
 /// A message usually needs one commit.
 const PAUSE_MIN: Duration = Duration::from_millis(2);

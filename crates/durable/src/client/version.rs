@@ -19,6 +19,11 @@ pub(super) struct KnownVersion {
 }
 
 impl Client {
+    /// Makes the next [`has_version`](Self::has_version) ask, unless the store is known to have this version.
+    pub(super) fn forget_version_below(&self, version: u32) {
+        locked(&self.version).take_if(|known| known.version < version);
+    }
+
     /// Whether the store has reached a version. If that is not known, it asks the leader of `key`.
     pub(super) async fn has_version(
         &self,

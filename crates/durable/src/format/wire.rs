@@ -72,6 +72,16 @@ pub(crate) enum Operation {
     HasMessage { to: Key, tags: Vec<String>, place: MessagePlace },
     /// Whether this idempotency key has a receipt. It needs version 5 of the store.
     HasReceipt { key: Key, name: String },
+    /// Answered once the messages that are there now have moved on. It needs version 5 of the store.
+    Flush(Flush),
+}
+
+/// The messages with one of these tags for the keys of a kind.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Flush {
+    pub(crate) kind: String,
+    pub(crate) tags: Vec<String>,
+    pub(crate) place: MessagePlace,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

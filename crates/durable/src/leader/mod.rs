@@ -72,7 +72,7 @@ pub(crate) struct Leader {
     /// Ends this leader, so that another begins from the committed rows.
     pub(crate) restart: Notify,
     pub(crate) running_reads: Semaphore,
-    waiting_reads: Semaphore,
+    pub(crate) waiting_reads: Semaphore,
     /// The shard is known to have at least this version of the store.
     version: AtomicU32,
     began: Instant,

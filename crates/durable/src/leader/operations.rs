@@ -10,7 +10,7 @@ use crate::collections::leader as collections;
 use crate::error::Error;
 use crate::format::wire::{Operation, Reply, Table, declared_tags};
 use crate::indexes;
-use crate::messages::{inbox, search};
+use crate::messages::{flush, inbox, search};
 use crate::registers::{feed, merging};
 use crate::reminders::failing;
 use crate::streams::leader as streams;
@@ -113,8 +113,9 @@ impl Leader {
                 self.spawn(search::answer_for_key(leader(), (to, tags), place, responder));
             }
             Operation::HasReceipt { key, name } => {
-                receipts::answer_whether_used(self, &key, &name, responder)
+                receipts::answer_whether_used(self, &key, &name, responder);
             }
+            Operation::Flush(messages) => self.spawn(flush::answer(leader(), messages, responder)),
             Operation::MergeRegister { writer, register, put } => {
                 merging::answer(&self.node, writer, &register, &put).send(responder);
             }

@@ -22,7 +22,6 @@ pub(super) struct Undelivered {
     last: BTreeMap<u64, u64>,
     /// Those of earlier leaders have lower numbers, and their senders are unknown.
     inherited_below: u64,
-    delivered_below: u64,
 }
 
 impl Undelivered {
@@ -34,15 +33,10 @@ impl Undelivered {
         self.last.insert(bucket(from, to), number);
     }
 
-    /// They are delivered in the order of their numbers.
-    pub(super) fn delivered(&mut self, number: u64) {
-        self.delivered_below = self.delivered_below.max(number + 1);
-    }
-
     /// The last inherited message has a lower number than the bound. So a new leader's first message takes the outbox too.
-    fn may_have(&self, from: &Key, to: &Key) -> bool {
-        self.delivered_below < self.inherited_below
-            || self.last.get(&bucket(from, to)).is_some_and(|number| *number >= self.delivered_below)
+    fn may_have(&self, from: &Key, to: &Key, delivered_below: u64) -> bool {
+        delivered_below < self.inherited_below
+            || self.last.get(&bucket(from, to)).is_some_and(|number| *number >= delivered_below)
     }
 }
 
@@ -53,7 +47,7 @@ pub(super) fn try_store(
     (from, Message { to, message }): (&Key, &Message),
     (writes, releases): (&mut Vec<Write>, &mut Vec<Release>),
 ) -> bool {
-    if state.outbox.own.may_have(from, to)
+    if state.outbox.own.may_have(from, to, state.outbox.delivered_below(leader.term.shard))
         || state.mailboxes.is_full()
         || !inbox::has_known_room(leader, state, to)
     {

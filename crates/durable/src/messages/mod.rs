@@ -11,6 +11,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod direct;
+pub(crate) mod flush;
 pub(crate) mod inbox;
 pub(crate) mod outbox;
 pub(crate) mod search;

@@ -37,6 +37,8 @@ pub(crate) struct Outbox {
     forwarding: BTreeMap<ShardId, Arc<Notify>>,
     /// At least the bytes that wait for each shard.
     queued: BTreeMap<ShardId, u64>,
+    /// The messages of each queue with lower numbers are acknowledged, although their rows may remain for a moment.
+    delivered_below: BTreeMap<ShardId, u64>,
     /// The keys whose inboxes are full, and the keys that each waits for. A task asks until it has room.
     full: BTreeMap<Key, Vec<Key>>,
     pub(super) own: Undelivered,
@@ -101,6 +103,7 @@ impl Outbox {
             separate,
             forwarding,
             queued,
+            delivered_below: BTreeMap::new(),
             full,
             own: Undelivered::default(),
         }
@@ -111,6 +114,18 @@ impl Outbox {
         let mut shards = leader.shards();
         shards.merge(self.targets.children());
         shards
+    }
+
+    pub(super) fn queues(&self) -> Vec<ShardId> {
+        self.queued.keys().copied().collect()
+    }
+
+    pub(super) fn delivered_below(&self, queue: ShardId) -> u64 {
+        self.delivered_below.get(&queue).copied().unwrap_or(0)
+    }
+
+    fn note_delivered(&mut self, queue: ShardId, number: u64) {
+        self.delivered_below.insert(queue, self.delivered_below(queue).max(number + 1));
     }
 
     /// The queues that may have a message for a key: that of its shard, and those of the shard's ancestors.
@@ -314,10 +329,8 @@ async fn deliver_all(leader: Arc<Leader>, target: ShardId, more: Arc<Notify>) ->
         if let Some((last, _)) = found.last() {
             from = rows::after(last);
             deliver(&leader, &found, &mut delayed_below).await?;
-            if target == leader.term.shard {
-                let (_, number) = leader.term.health.parsed(parse_numbered(last))?;
-                leader.state().outbox.own.delivered(number);
-            }
+            let (_, number) = leader.term.health.parsed(parse_numbered(last))?;
+            leader.state().outbox.note_delivered(target, number);
             if acknowledged.add(found) {
                 acknowledged.delete(&leader, target).await?;
             }

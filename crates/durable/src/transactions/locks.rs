@@ -131,6 +131,9 @@ impl Locks {
                 record.events.iter().any(|event| event.stream == *stream)
             }
             Operation::HasMessage { to, .. } => record.messages.iter().any(|message| message.to == *to),
+            Operation::Flush(flush) => {
+                record.messages.iter().any(|sent| flush.awaits(&sent.to, &sent.message))
+            }
             _ if !record.changes_rows() => false,
             Operation::Scan { prefix, .. } => key.as_str().starts_with(prefix),
             Operation::Page { table: Table::Collection { key: read, .. }, .. }

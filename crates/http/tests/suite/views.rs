@@ -33,6 +33,8 @@ async fn upload(wf: Workflow, mut upload: Upload) -> Result<(), Failure> {
     loop {
         match BUILD.get() {
             "another type" => wf.set_view(COUNT, &7),
+            "initial" if more.is_none() => {}
+            "initial" => wf.set_view(COUNT, &8),
             _ => wf.set_view(UPLOAD, &upload),
         }
         match more {
@@ -54,10 +56,12 @@ fn on_site<F: Future<Output = ()> + Send + 'static>(test: impl Fn(Site) -> F + C
     let simulation = Simulation::new(move |world: World| async move {
         BUILD.set("first");
         let nodes = world.start(1, async |builder: Builder| {
-            let app = App::new().shards(2).workflow(UPLOADS, upload);
+            let kind = workflow::Kind::new(upload);
+            let kind = if BUILD.get() == "initial" { kind.initial_view(COUNT, |_, _| 7) } else { kind };
+            let app = App::new().shards(2).workflow_with(UPLOADS, kind);
             let app = match BUILD.get() {
                 "first" => app,
-                "another type" => app.view_index(BY_COUNT),
+                "another type" | "initial" => app.view_index(BY_COUNT),
                 _ => app.view_index(BY_MINUTES),
             };
             Ok(app.start(builder).await?)
@@ -166,5 +170,19 @@ fn after_a_change_of_type_a_query_fails_until_each_run_has_its_new_view() {
             site.add(key, 2).await;
         }
         assert_eq!(count().await, Ok(3));
+    });
+}
+
+#[test]
+fn a_run_that_wakes_gets_a_new_initial_view_unless_it_has_set_a_later_one() {
+    on_site(async |site| {
+        site.add("a", 5).await;
+        site.deploy("initial").await;
+        for key in ["a", "b", "c"] {
+            site.with(async move |node| node.get(UPLOADS).key(key).retry().await).await.unwrap();
+        }
+        let runs = site.with(async |node| node.get(BY_COUNT).take(9).await).await.unwrap();
+        let views = Vec::from_iter(runs.iter().map(|run| (run.key.as_str(), run.view)));
+        assert_eq!(views, [("b", 7), ("c", 7), ("a", 8)]);
     });
 }

@@ -94,7 +94,7 @@ where
     }
 
     /// Gives each run a view from its key and its input, in the write that starts it. So it is listed while it waits for its
-    /// [queue](Self::queue), and also if it ends before its function has run.
+    /// [queue](Self::queue), and also if it ends before its function has run. A [restart](Workflow::restart) sets it again.
     ///
     /// If `initial` panics, or its value cannot be stored or indexed, the run starts without a view, and with a [warning](crate::Warning).
     pub fn initial_view<V: Serialize + DeserializeOwned>(

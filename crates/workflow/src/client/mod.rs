@@ -124,7 +124,8 @@ impl<I: Serialize, O> Run<I, O> {
 
     /// Starts the run exactly once, if the turn of this durable server commits. If its key has another input, that is reported.
     ///
-    /// From that commit on, every request for the run's key finds it. Lists have it once the start has reached its shard.
+    /// From that commit on, no request for the run is [`Error::NotFound`], and its [initial view](crate::Kind::initial_view) is listed.
+    /// Of two starts for one key, the first to reach it counts.
     ///
     /// # Errors
     ///
@@ -372,8 +373,11 @@ impl<I, O> Run<I, O> {
 fn after_start<T: 'static>(
     call: DurableCall<Result<T, Error>>,
 ) -> BoxFuture<'static, Result<Result<T, Error>, durable::Error>> {
-    call.confirming_absence(&[Start::TAG, Launch::TAG], |reply| matches!(reply, Err(Error::NotFound)))
+    call.confirming_absence(START_TAGS, |reply| matches!(reply, Err(Error::NotFound)))
 }
+
+/// Those of the messages that create a run.
+const START_TAGS: &[&str] = &[Start::TAG, Launch::TAG];
 
 /// A caller's value, for a store whose version is not known yet.
 pub(crate) struct Forms {

@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::Workflows;
+use crate::client::{START_TAGS, Workflows};
 use crate::format::error::Error;
 use crate::format::summary::{Status, Summary};
 use crate::server::views::{INDEX_PREFIX, UNINDEXED_PREFIX};
@@ -127,6 +127,9 @@ impl<V: DeserializeOwned, K: SortKey> Listing<V, K> {
     ///
     /// Those of [`Query::take`]. [`Error::Unreadable`] names a run that the index lacks, because its function has failed for that view.
     pub async fn take(&mut self, limit: usize) -> Result<Vec<Viewed<V>>, Error> {
+        if self.cursor.is_none() {
+            Box::pin(self.views.runs.runs.flush_messages(START_TAGS)).await?;
+        }
         let mut page = self.views.get_all(self.unread.clone()).await?;
         while page.len() < limit {
             let rows = self.query.take(limit - page.len()).await?;

@@ -118,6 +118,18 @@ pub(crate) struct Definition {
 }
 
 impl Definition {
+    /// `None` if the kind has none.
+    pub(crate) fn initial_view_of(
+        &self,
+        key: &str,
+        input: &Payload,
+        started_ms: u64,
+    ) -> Option<Result<Payload, String>> {
+        let initial = self.initial_view.as_ref()?;
+        let view = catch_unwind(AssertUnwindSafe(|| initial(self, key, input, started_ms)));
+        Some(view.unwrap_or_else(|_| Err("its function panics".to_owned())))
+    }
+
     /// The run of this kind with a key.
     pub(crate) fn run<S>(&self, key: &str) -> DurableAddr<S> {
         self.store.kind(&[KIND_PREFIX, &self.name].concat()).key(key)

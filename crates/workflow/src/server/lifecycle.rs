@@ -120,6 +120,7 @@ impl Server {
         self.running = Some(Running { execution: Arc::clone(&execution), _alive: alive });
         cx.remind_after_loss(LOST, Alarm::Lost);
         self.change(cx, |_| ());
+        self.replay_initial_view(&execution, cx);
         let name = format!("workflow {}", definition.name);
         let log = LogSpan::workflow(&definition.name, &key);
         tasks.spawn(trace::logged_span(log, trace::decode(&self.trace), &name, &key, driver::run(execution)));

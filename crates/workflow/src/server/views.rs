@@ -3,7 +3,6 @@
 //! A function of an index that fails would roll back each turn, even the one that stores a better view. So such a run goes on, and is
 //! listed in a second index, which fails the queries of the first.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use durable::{DurableCx, IndexValues, Kind};
@@ -11,6 +10,7 @@ use genserver::Cx;
 
 use super::turn::Turn;
 use super::{Server, definition};
+use crate::execution::Execution;
 use crate::execution::definition::Definition;
 use crate::format::error::Error;
 use crate::format::features::Features;
@@ -38,9 +38,8 @@ impl Turn<'_> {
 impl Server {
     pub(super) fn store_initial_view(&mut self, input: &Payload, cx: &mut Cx<Self>) {
         let definition = definition(cx);
-        let Some(initial) = &definition.initial_view else { return };
-        let view = catch_unwind(AssertUnwindSafe(|| initial(&definition, cx.key(), input, self.started_ms)));
-        match view.unwrap_or_else(|_| Err("its function panics".to_owned())) {
+        let Some(view) = definition.initial_view_of(cx.key(), input, self.started_ms) else { return };
+        match view {
             Ok(view) => self.set_view(Some(view), cx),
             Err(reason) => {
                 let warning = format!("its initial view cannot be stored: {reason}");
@@ -48,6 +47,17 @@ impl Server {
                 self.warn(&warning, cx);
             }
         }
+    }
+
+    /// Each execution begins with it, as if its function had set it first. So a deploy can add or change it.
+    pub(super) fn replay_initial_view(&self, execution: &Execution, cx: &mut Cx<Self>) {
+        let definition = definition(cx);
+        let Some(input) = definition.initial_view.as_ref().and_then(|_| execution.lock().replay.input())
+        else {
+            return;
+        };
+        let view = definition.initial_view_of(cx.key(), &input, self.started_ms);
+        execution.lock().view = view.and_then(Result::ok);
     }
 
     fn set_view(&mut self, view: Option<Payload>, cx: &mut Cx<Self>) {
@@ -60,6 +70,9 @@ impl Server {
 }
 
 pub(super) fn with_indexes(mut kind: Kind<Server>, definition: &Definition) -> Kind<Server> {
+    if definition.initial_view.is_some() {
+        kind = kind.flush_for_lists();
+    }
     for (name, function) in &definition.indexes {
         let function = Arc::clone(function);
         let system = definition.store.system().clone();
