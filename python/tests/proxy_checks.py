@@ -151,5 +151,6 @@ def test_a_rolling_restart_fails_no_request_and_streams_have_each_entry_once(sit
 
     requests = (tmp_path / "access.log").read_text().splitlines()
     for client in ["Chrome", "httpx"]:
-        assert any("/comments?" in line and client in line for line in requests), f"{client} has never reconnected"
+        streams = sum("/comments?" in line and client in line for line in requests)
+        assert streams >= 2, f"{client} has never reconnected"
     print(f"\n{len(requests)} requests through nginx, none failed; EventSource and httpx-sse got {count} entries once")

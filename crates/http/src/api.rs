@@ -131,7 +131,7 @@ impl Api {
 
     /// Writes integers of 64 bits or more as strings, because JavaScript rounds numbers above 2^53. `openapi.json` describes them so.
     ///
-    /// A request overrides this with `?int64=string` or `?int64=number`. Both forms are always accepted.
+    /// A request overrides this with `?int64=string` or `?int64=number`. Its body may have either form.
     pub fn int64_as_strings(mut self) -> Self {
         self.int64 = Int64::String;
         self

@@ -180,7 +180,7 @@ fn resolve_inputs(json: &mut Value) {
 fn describe_units(json: &mut Value) {
     match json {
         Value::Array(items) => {
-            items.iter_mut().filter(|item| item["type"] != "null").for_each(describe_units)
+            items.iter_mut().filter(|item| item["type"] != "null").for_each(describe_units);
         }
         Value::Object(fields) if fields.get("type").is_some_and(|name| name == "null") => {
             fields.remove("type");

@@ -65,7 +65,8 @@ pub(crate) fn read<T>(
 
 /// Where no schema describes a type, its errors name the strings that it wants as integers, one at a time.
 fn read_by_trials<T>(mut json: String, read: &dyn Fn(&str) -> Result<T, Problem>) -> Result<T, Problem> {
-    let mut bytes_left = TRIAL_BYTES_MAX;
+    // The report of a task may be larger than that.
+    let mut bytes_left = TRIAL_BYTES_MAX.max(4 * json.len());
     let mut trial = |json: &str| {
         bytes_left = bytes_left.checked_sub(json.len()).ok_or_else(|| {
             Problem::new(
@@ -181,5 +182,5 @@ fn tokens(json: &str) -> impl Iterator<Item = Range<usize>> {
 const SAFE_MAX: u64 = (1 << 53) - 1;
 const UNEXPECTED_STRING: &str = "invalid type: string ";
 const MARKER: &str = r#""?""#;
-/// Each trial reads the whole text. This allows a list of a thousand ids.
-const TRIAL_BYTES_MAX: usize = 32 << 20;
+/// Each trial reads the whole text. This allows a list of 400 ids, and costs what four of the largest bodies do.
+const TRIAL_BYTES_MAX: usize = 4 << 20;

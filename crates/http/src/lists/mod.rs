@@ -118,7 +118,7 @@ impl Paging {
 
     fn prefix<K: SortKey>(&self, elements_max: usize) -> Result<ParsedPrefix, Problem> {
         ParsedPrefix::of::<K>(&self.prefix[..self.prefix.len().min(elements_max)]).ok_or_else(|| {
-            Problem::new(Cause::InvalidRequest, "no value of this index can begin with that `prefix`")
+            Problem::new(Cause::InvalidRequest, "no value of this index can begin with that `prefix`, which is an element of a plain tuple or a whole value")
         })
     }
 
