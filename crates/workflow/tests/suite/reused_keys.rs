@@ -92,8 +92,12 @@ fn a_start_does_not_vanish_with_a_run_that_is_still_being_deleted() {
         while ran.count("ask") == 0 {
             pass(1).await;
         }
-        let (deleted, started) =
-            futures_util::future::join(run.delete().into_future(), run.start(&600).into_future()).await;
+        // A deletion first looks its run up. After a lookup of its own, the start is directly behind it.
+        let start = async {
+            run.describe().await?;
+            run.start(&600).await
+        };
+        let (deleted, started) = futures_util::future::join(run.delete().into_future(), start).await;
         assert!(deleted? && matches!(started, Err(Error::Invalid { .. })), "{started:?}");
         pass(5).await;
         assert!(run.start(&0).await?);
