@@ -1,5 +1,7 @@
 //! `ring plan` and `ring commit`.
 
+use clusterluck::Cluster;
+use clusterluck::gossip::liveness::Detector;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -106,24 +108,30 @@ async fn a_commit_stops_where_others_change_the_ring_meanwhile() {
     assert_eq!(one.data(&["weights"]).await, json!({"n1": 100, "n2": 160, "n3": 160, "n4": 80}));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_is_repeated_waits_for_what_the_first_did_not_see() {
     let place = Place::new();
-    // It takes long until they take one that hangs for down.
-    let one = place.node("n1", &["--pace", "busy"]).await;
-    let seed = format!("127.0.0.1:{}", one.port);
-    let two = place.node("n2", &["--pace", "busy", "--meet", &seed]).await;
-    eventually("n1 knows n2", async || one.data(&["members"]).await[1]["liveness"] == "alive").await;
+    // A commit does not wait for a member that is down, so this node takes none for down.
+    let builder = Cluster::builder("n1").cookie_file(place.cookie()).detector(Detector::none());
+    let one = builder.start().await.unwrap();
+    let two = place.node("n2", &["--meet", &one.address().to_string()]).await;
+    let run = async |arguments: &[&str]| place.run_at(one.address().port(), arguments).await;
+    eventually("n1 knows n2", async || run(&["weights"]).await.document()["data"]["n2"] == 160).await;
     let file = place.path().join("plan").display().to_string();
-    one.data(&["ring", "plan", "--update", "n1=80", "-o", &file]).await;
-    let commit = ["--timeout", "1s", "ring", "commit", &file];
+    run(&["ring", "plan", "--update", "n1=80", "-o", &file]).await.document();
+    two.signal(Signal::STOP);
     for said in ["had acknowledged it", "`n2` has not acknowledged the changes"] {
-        two.signal(Signal::STOP);
-        let failure = one.run(&commit).await.failure();
-        two.signal(Signal::CONT);
+        // The timeout also limits the handshake. A command that ends there has not begun.
+        let mut failure = String::new();
+        eventually("the command reaches its wait", async || {
+            failure = run(&["--timeout", "1s", "ring", "commit", &file]).await.failure();
+            failure.contains("acknowledged")
+        })
+        .await;
         assert!(failure.contains(said), "{failure}");
     }
-    assert_eq!(one.run(&["ring", "commit", &file]).await.document(), json!({"ok": true}));
+    two.signal(Signal::CONT);
+    assert_eq!(run(&["ring", "commit", &file]).await.document(), json!({"ok": true}));
 }
 
 #[tokio::test]
