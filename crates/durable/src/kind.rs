@@ -12,8 +12,8 @@ use netkernel::BoxFuture;
 use serde::Serialize;
 use values::cbor::Ignored;
 
-pub(crate) use self::any::AnyKind;
-use self::any::{Untyped, decode, decode_whole};
+pub(crate) use self::any::{AnyKind, decode};
+use self::any::{Untyped, decode_whole};
 use crate::client::TIMEOUT_MAX;
 use crate::format::encoding::trust::Trust;
 use crate::indexes::function::{Function, IndexValues};

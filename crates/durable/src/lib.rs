@@ -19,12 +19,13 @@
 //!
 //! - For programs: one of the [`names`] declares a [`Kind`], and a [`Caller`] reaches it through [`Durable`] and [`DurableAddr`]. Handlers use
 //!   [`DurableCx`]. A state may hold a [`Map`] or a [`Log`], have [indexes](Kind::index), and emit to a [`Stream`].
+//!   A [`Feed`] has all keys of a kind, and their changes.
 //!   [`Registers`] are a kind that is built in.
 //! - For a node: [`Service`], [`Topology`], [`Status`], [`Backup`] and [`restore`]. An [`Archive`] is a continuous backup, from
 //!   which [`Store::read_past`] reads keys as they were.
 //! - Inside there are three layers, and each uses only those before it. `format` has the rows, the messages and the encoding of
 //!   values. `client` sends requests. `leader` serves one shard, with the features `turns`, `reminders`, `messages`, `registers`,
-//!   `collections`, `indexes`, `streams` and `transactions`. The crate [`shards`] replicates the rows.
+//!   `collections`, `indexes`, `streams`, `changes` and `transactions`. The crate [`shards`] replicates the rows.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // The fuzz targets share `decoders`, and know this crate by its name.
@@ -33,6 +34,7 @@ extern crate self as durable;
 
 mod build_id;
 mod catalog;
+mod changes;
 mod client;
 mod collections;
 #[cfg(test)]
@@ -70,6 +72,7 @@ mod version;
 #[doc(hidden)]
 pub use build_id::build_of_program;
 pub use catalog::{Catalog, ConsumerInfo, IndexInfo, KindInfo, StreamInfo};
+pub use changes::declaration::{Changes, Feed};
 pub use client::address::{Durable, DurableAddr};
 pub use client::backup::Backup;
 pub use client::call::DurableCall;
@@ -77,6 +80,8 @@ pub use client::call::DurableCall;
 pub use client::call::PreparedCall;
 pub use client::caller::Caller;
 pub use client::calls::Calls;
+pub use client::change_reader::ChangeReader;
+pub use client::changes::{ChangeBatch, Changed, RowChange};
 pub use client::conclusion::Conclusion;
 pub use client::events::{Event, Events};
 pub use client::follow::Follower;

@@ -17,6 +17,7 @@ use crate::effects::Publication;
 use crate::error::{Error, SpawnError};
 use crate::format::encoding;
 use crate::format::registers::{KIND_PREFIX, Register};
+use crate::format::rows::changes::Subject;
 use crate::format::rows::collections::Header;
 use crate::format::value_type::ValueType;
 use crate::kind::{AnyKind, Kind};
@@ -192,10 +193,24 @@ impl Node {
         declared.check_consumers()?;
         let mut result = Ok(());
         self.streams.send_if_modified(|streams| {
-            result = SpawnError::check_names(streams.keys().map(String::as_str).chain([name]));
+            let others = streams.keys().filter(|other| Subject::of(other).is_none());
+            result = SpawnError::check_names(others.map(String::as_str).chain([name]));
             result.is_ok() && streams.insert(name.to_owned(), Arc::new(declared)).is_none()
         });
         result
+    }
+
+    pub(crate) fn add_feed(&self, subject: Subject<'_>, declared: Declared) -> Result<(), SpawnError> {
+        declared.check_consumers()?;
+        SpawnError::check_names([subject.kind])?;
+        let name = subject.stream();
+        // The keys of its events would otherwise lie among those of the kind's own feed.
+        let is_valid = subject.field.is_none_or(|field| field.starts_with(|first: char| !first.is_control()));
+        let is_new = is_valid
+            && self.streams.send_if_modified(|streams| {
+                !streams.contains_key(&name) && streams.insert(name.clone(), Arc::new(declared)).is_none()
+            });
+        if is_new { Ok(()) } else { Err(SpawnError::Declaration { name }) }
     }
 
     pub(crate) fn stream(&self, name: &str) -> Option<Arc<Declared>> {

@@ -13,6 +13,7 @@ use shards::{Broken, NotFounded, OpenError, Restoring, Settings, ShardId, encode
 use thiserror::Error;
 
 use crate::format::backup::{Contents, FORMAT, MAGIC, NEWEST_FORMAT, Record};
+use crate::format::rows::changes::StoredFeed;
 use crate::format::rows::collections::{garbage, parse_lease};
 use crate::format::rows::streams::{Consumer, Head};
 use crate::format::rows::{self, Expiring, Row, reminders as items, turns};
@@ -171,6 +172,8 @@ struct Rebuilt {
     /// The consumers of each stream.
     streams: BTreeMap<String, BTreeSet<String>>,
     heads: BTreeMap<(String, ShardId), Head>,
+    /// The highest version of each feed.
+    feeds: BTreeMap<String, u64>,
     contents: Contents,
     is_complete: bool,
 }
@@ -225,6 +228,11 @@ impl Rebuilt {
                 self.streams.entry(name).or_default().extend(consumers);
                 return Ok(());
             }
+            Record::Feed { name, version } => {
+                let highest = self.feeds.entry(name).or_default();
+                *highest = version.max(*highest);
+                return Ok(());
+            }
             Record::Event { stream, event } => {
                 let (key, shard) = (event.key.clone(), files.store().shard_of(event.key.as_str()));
                 let (row, value) =
@@ -253,6 +261,8 @@ impl Rebuilt {
             for (stream, consumers) in &self.streams {
                 let mut head = self.heads.remove(&(stream.clone(), shard)).unwrap_or_default();
                 head.consumers = consumers.iter().map(|name| (name.clone(), Consumer::default())).collect();
+                head.feed =
+                    self.feeds.get(stream).map(|&version| StoredFeed { version, ..StoredFeed::default() });
                 let (row, value) = head.write(stream);
                 files.insert(shard, row, value.unwrap_or_default())?;
             }

@@ -30,6 +30,10 @@ impl Store {
         Self { caller: Caller(Arc::clone(&node.client)), node, leaders, host }
     }
 
+    pub(crate) fn node(&self) -> &Node {
+        &self.node
+    }
+
     /// Lets this node run a kind of durable servers. Every node that opens the store must spawn the same kinds.
     ///
     /// # Errors

@@ -15,6 +15,8 @@ pub(super) type Label = (&'static str, &'static str);
 pub(super) struct Declarations {
     items: Vec<Declaration>,
     extensions: Vec<Extension>,
+    /// Those whose labels are unique only within their owners.
+    dependents: Vec<Declaration>,
 }
 
 pub(super) struct Declaration {
@@ -44,12 +46,20 @@ impl Declarations {
         check: impl Fn(&T) -> Result<(), SpawnError> + Send + 'static,
         declare: impl FnOnce(T, &Service, &Resources) -> Result<(), SpawnError> + Send + 'static,
     ) {
-        let check: Box<Check> =
-            Box::new(move |settings| check(settings.downcast_ref().expect("extensions keep the type")));
-        let declare: Box<Declare> = Box::new(|settings, node, resources| {
-            declare(*settings.downcast().expect("extensions keep the type"), node, resources)
-        });
-        self.items.push(Declaration { label, settings: Box::new(settings), check, declare });
+        self.items.push(Declaration::new(label, settings, check, declare));
+    }
+
+    /// Like [`add`](Self::add), for something that needs another declaration and leaves that as it is.
+    pub(super) fn add_beside<T: Any + Send>(
+        &mut self,
+        owner: Label,
+        label: Label,
+        settings: T,
+        check: impl Fn(&T) -> Result<(), SpawnError> + Send + 'static,
+        declare: impl FnOnce(T, &Service, &Resources) -> Result<(), SpawnError> + Send + 'static,
+    ) {
+        self.extend_any(owner, label, Some);
+        self.dependents.push(Declaration::new(label, settings, check, declare));
     }
 
     pub(super) fn extend<T: Any + Send>(
@@ -116,11 +126,25 @@ impl Declarations {
             item.settings = extend(item.settings).ok_or_else(|| mistake("is declared with another type"))?;
             items.insert(owner, item);
         }
-        Ok(items.into_values().collect())
+        Ok(self.dependents.into_iter().chain(items.into_values()).collect())
     }
 }
 
 impl Declaration {
+    fn new<T: Any + Send>(
+        label: Label,
+        settings: T,
+        check: impl Fn(&T) -> Result<(), SpawnError> + Send + 'static,
+        declare: impl FnOnce(T, &Service, &Resources) -> Result<(), SpawnError> + Send + 'static,
+    ) -> Self {
+        let check: Box<Check> =
+            Box::new(move |settings| check(settings.downcast_ref().expect("extensions keep the type")));
+        let declare: Box<Declare> = Box::new(|settings, node, resources| {
+            declare(*settings.downcast().expect("extensions keep the type"), node, resources)
+        });
+        Self { label, settings: Box::new(settings), check, declare }
+    }
+
     pub(super) fn apply(self, node: &Service, resources: &Resources) -> Result<(), SpawnError> {
         (self.declare)(self.settings, node, resources)
     }

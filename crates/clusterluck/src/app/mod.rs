@@ -42,8 +42,8 @@ mod workflows;
 use std::any::Any;
 use std::fmt;
 
-use durable::names::{EventStream, Index, Register, Server, SortKey};
-use durable::{Kind, Settings, Stream};
+use durable::names::{Changes, EventStream, Index, Register, Server, SortKey};
+use durable::{Feed, Kind, Settings, Stream};
 use genserver::{GenServer, Resources, Wire};
 use netkernel::BoxFuture;
 use serde::Serialize;
@@ -136,6 +136,24 @@ impl App {
             settings,
             move |settings| stream.check(settings),
             move |settings, node, _| stream.declare(node, settings),
+        );
+        self
+    }
+
+    /// Declares the feed of a kind or a collection, for outside readers. It has all existing keys, and then each change.
+    pub fn changes<T: 'static>(self, changes: Changes<T>) -> Self {
+        self.changes_with(changes, Feed::new())
+    }
+
+    /// Like [`changes`](Self::changes), with consumers or settings: `.changes_with(CHANGES, Feed::new().consumer("warehouse", upsert))`.
+    pub fn changes_with<T: 'static>(mut self, changes: Changes<T>, feed: Feed<T>) -> Self {
+        let label = changes.field().map_or(("feed", "changes"), |field| ("feed of the field", field));
+        self.declarations.add_beside(
+            ("server", changes.kind()),
+            label,
+            feed,
+            move |feed| changes.check(feed),
+            move |feed, node, _| changes.declare(node, feed),
         );
         self
     }

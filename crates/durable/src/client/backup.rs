@@ -206,7 +206,8 @@ impl Backup {
             let page: Page = self.source.step(shard, BackupStep::Read(from, until)).await?;
             let records =
                 page.rows.iter().filter_map(|(row, value)| self.record(shard, row, value).transpose());
-            let records = records.collect::<Result<Vec<_>, _>>()?;
+            let mut records = records.collect::<Result<Vec<_>, _>>()?;
+            records.extend(page.rows.iter().filter_map(|(row, value)| feed_record(row, value)));
             match page.next {
                 Some(next) => self.ranges[0].1 = next,
                 None => drop(self.ranges.pop_front()),
@@ -306,6 +307,12 @@ impl Backup {
     }
 }
 
+/// What the head of a feed adds to the record of its stream.
+fn feed_record(row: &[u8], value: &[u8]) -> Option<Record> {
+    let name = parse_head(row)?.to_owned();
+    Some(Record::Feed { name, version: Head::read(value)?.feed?.version })
+}
+
 /// The ranges of rows that a backup of this format has, in the order in which it reads them.
 #[expect(clippy::match_same_arms, reason = "each group has its own reason")]
 fn tables(format: u32) -> Vec<(Bytes, Bytes)> {
@@ -326,6 +333,8 @@ fn tables(format: u32) -> Vec<(Bytes, Bytes)> {
             Row::Index | Row::IndexEntry | Row::EntriesOfKey | Row::Due | Row::Failing | Row::Expiry => {
                 continue;
             }
+            // The readers of a restored feed get all keys again.
+            Row::Backfill => continue,
             // They are about the callers, processes and clocks of this store.
             Row::SlotReceipt | Row::Mark | Row::Fallback | Row::LatestSet => continue,
             // A backup begins when no key is prepared.

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use genserver::System;
 use serde::de::DeserializeOwned;
-use shards::{KeyHash, Route, ShardId, ShardMap, encode};
+use shards::{Route, ShardId, ShardMap, encode};
 use tokio::task::JoinSet;
 use values::stored;
 
+use super::positions::Positions;
 use crate::client::{Client, POLL_TIMEOUT};
 use crate::error::Error;
 use crate::format::rows::streams::StoredEvent;
@@ -27,8 +28,8 @@ pub struct Events<E> {
     stream: String,
     /// The cursor to begin at.
     start: Option<String>,
-    /// `None` before the first read.
-    place: Option<Place>,
+    /// The number of each shard's next event, where `None` stands for the oldest. `None` before the first read.
+    place: Option<Positions<Option<u64>>>,
     /// Events of one shard that were read and not returned.
     page: (ShardId, VecDeque<Bytes>),
     /// The shards that are being asked.
@@ -37,29 +38,6 @@ pub struct Events<E> {
     /// The shard that [`next_stored`](Self::next_stored) has asked last.
     turn: Option<ShardId>,
     event: PhantomData<fn() -> E>,
-}
-
-/// How far a reader has come.
-struct Place {
-    shards: ShardMap,
-    /// By the number of a shard, that of its next event. `None` stands for the oldest.
-    positions: Vec<Option<u64>>,
-}
-
-impl Place {
-    /// Both halves of a split keep all earlier events under their numbers, so a child continues where the reader was in its parent.
-    fn follow(&mut self, newer: &ShardMap) -> bool {
-        let before = self.shards;
-        let has_split = self.shards.merge(newer.children());
-        for Route { shard, .. } in self.shards.routes() {
-            let at = usize::from(shard);
-            self.positions.resize(self.positions.len().max(at + 1), None);
-            if let Some(parent) = before.store().parent(shard).filter(|_| !before.contains(shard)) {
-                self.positions[at] = self.positions[usize::from(parent)];
-            }
-        }
-        has_split
-    }
 }
 
 impl<E: DeserializeOwned + 'static> Events<E> {
@@ -77,7 +55,7 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     /// An opaque text for [`after`](Self::after), which is safe in a URL. `None` before the first read.
     #[must_use]
     pub fn cursor(&self) -> Option<String> {
-        let write = |Place { shards, positions }: &Place| {
+        let write = |Positions { shards, positions }: &Positions<_>| {
             // Release 0.1.3 knows no children.
             let children =
                 (*shards != ShardMap::founding(shards.store())).then(|| encode(&shards.children()));
@@ -153,7 +131,7 @@ impl<E: DeserializeOwned + 'static> Events<E> {
                 ));
             }
             None => {
-                let mut place = Place { shards: ShardMap::founding(newest.store()), positions: Vec::new() };
+                let mut place = Positions::new(newest.store());
                 if let Some(start) = &self.start {
                     let (stored, children);
                     stored = cursor::parse(start, &(newest.store().id, &self.stream))?;
@@ -176,7 +154,7 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     }
 
     fn position(&mut self, shard: ShardId) -> &mut Option<u64> {
-        &mut self.place.as_mut().expect("it has followed the shards").positions[usize::from(shard)]
+        self.place.as_mut().expect("it has followed the shards").of(shard)
     }
 
     fn ask(&mut self, route: Route, waits: bool) -> impl Future<Output = Result<Entries, Error>> + use<E> {
@@ -221,7 +199,7 @@ impl<E: DeserializeOwned + 'static> Events<E> {
             let Ok(stored) = postcard::from_bytes::<StoredEvent>(&value) else {
                 return Some(Err(Error::UnreadableReply));
             };
-            if self.place.as_ref()?.shards.owner(KeyHash::of(stored.key.as_str())).shard == shard {
+            if self.place.as_ref()?.belongs_to(shard, &stored) {
                 return Some(
                     Event::of(stored).decode(&self.client.system).map_err(|_| encoding::unreadable::<E>()),
                 );

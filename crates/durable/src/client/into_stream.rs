@@ -11,6 +11,8 @@ use genserver::Wire;
 use netkernel::BoxFuture;
 use serde::de::DeserializeOwned;
 
+use super::change_reader::ChangeReader;
+use super::changes::ChangeBatch;
 use super::events::{Event, Events};
 use super::follow::Follower;
 use super::query::Query;
@@ -70,6 +72,13 @@ impl<T: DeserializeOwned + 'static> Follower<T> {
 impl<E: DeserializeOwned + 'static> Events<E> {
     /// The results of [`next`](Self::next) as a `futures::Stream`.
     pub fn into_stream(self) -> Items<Event<E>> {
+        stream(self, |reader| Box::pin(async { reader.next().await.map(Some) }))
+    }
+}
+
+impl<T: Send + 'static> ChangeReader<T> {
+    /// The results of [`next`](Self::next) as a `futures::Stream`.
+    pub fn into_stream(self) -> Items<ChangeBatch<T>> {
         stream(self, |reader| Box::pin(async { reader.next().await.map(Some) }))
     }
 }

@@ -380,6 +380,15 @@ pub(crate) fn in_state<T>(
     (result, outer.leave())
 }
 
+/// Decodes a copy of a state for the user's code. Reading its collections panics, because they would seem empty.
+pub(crate) fn without_rows<T>(is_named: bool, decode: impl FnOnce() -> T) -> T {
+    let (state, handles) = in_state(None, is_named, decode);
+    for handle in handles {
+        handle.core().owner = Owner::Gone;
+    }
+    state
+}
+
 /// Becomes the thread's state again when it is dropped.
 struct Outer(Option<InState>);
 

@@ -21,7 +21,7 @@ pub(crate) const MAGIC: &[u8] = b"clusterluck durable backup\n";
 pub(crate) const FORMAT: u32 = 1;
 
 /// A backup's format is the version of its store. Format 2 adds values with field names, and the records after `End`. Formats 3 and 4
-/// have runs of workflows that the release before would misread, and format 4 has signatures. Format 5 has the same records.
+/// have runs of workflows that the release before would misread, and format 4 has signatures. Format 5 adds feeds.
 pub(crate) const NEWEST_FORMAT: u32 = shards::STORE_VERSION;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -82,6 +82,11 @@ pub(crate) enum Record {
         receipt: Receipt,
         types: CallTypes,
     },
+    /// The stream of this name is a feed of changes, of which one shard has reached this version.
+    Feed {
+        name: String,
+        version: u64,
+    },
 }
 
 /// The contents of a backup.
@@ -114,7 +119,8 @@ impl Contents {
             | Record::SignedIdempotencyKey { .. }
             | Record::End { .. }
             | Record::Garbage { .. }
-            | Record::Stream { .. } => {}
+            | Record::Stream { .. }
+            | Record::Feed { .. } => {}
         }
     }
 }

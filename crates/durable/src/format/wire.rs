@@ -10,6 +10,8 @@ use shards::rows::Span;
 
 use crate::error::Error;
 use crate::format::refusals::Refusals;
+use crate::format::rows::changes::ScanPosition;
+use crate::format::rows::streams::StoredEvent;
 use crate::format::rows::turns::SlotCall;
 use crate::status::Collection;
 
@@ -74,6 +76,38 @@ pub(crate) enum Operation {
     HasReceipt { key: Key, name: String },
     /// Answered once the messages that are there now have moved on. It needs version 5 of the store.
     Flush(Flush),
+    /// A [`FeedPage`]. It needs version 5 of the store.
+    ReadFeed { feed: String, read: FeedRead },
+    /// Whether the shard has finished the consumer's scan with at least this floor, which it begins otherwise. Without a floor it
+    /// begins another scan. It needs version 5 of the store.
+    ScanFeed { feed: String, consumer: String, floor: Option<u64> },
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum FeedRead {
+    /// The `log` of the position is the feed's epoch.
+    Events { from: Option<Position>, waits: bool },
+    /// Existing keys, each with a version of at least `floor`.
+    Scan { floor: u64, from: ScanPosition },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum FeedPage {
+    /// The shard has no events from that position. The reader continues at this one, and scans all shards with at least this floor.
+    Restart {
+        position: Position,
+        floor: u64,
+    },
+    /// `backlog` further events follow. `is_last`: the reader has all that is committed.
+    Events {
+        events: Vec<StoredEvent>,
+        backlog: u64,
+        is_last: bool,
+    },
+    Scan {
+        events: Vec<StoredEvent>,
+        next: Option<ScanPosition>,
+    },
 }
 
 /// The messages with one of these tags for the keys of a kind.
@@ -99,7 +133,13 @@ impl Operation {
                 *is_cast || message.is::<Discard>() || message.is::<Delete>() || message.is::<PutBack>()
             }
             other => {
-                matches!(other, Self::Retry { .. } | Self::RemoveConsumer { .. } | Self::SkipEvent { .. })
+                matches!(
+                    other,
+                    Self::Retry { .. }
+                        | Self::RemoveConsumer { .. }
+                        | Self::SkipEvent { .. }
+                        | Self::ScanFeed { .. }
+                )
             }
         }
     }

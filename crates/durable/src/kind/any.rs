@@ -243,6 +243,19 @@ impl dyn AnyKind + '_ {
         })?
     }
 
+    /// Whether a stored state has field names, and the tag and version of this build.
+    pub(crate) fn is_current(&self, stored: &Tagged) -> bool {
+        let kind = self.untyped();
+        encoding::is_named(stored) && (encoding::tag_of(stored), stored.version) == (kind.tag, kind.version)
+    }
+
+    /// A stored state as this build would store it in this form, if that reads back.
+    pub(crate) fn to_current(&self, system: &System, stored: &Tagged, form: Form) -> Option<Tagged> {
+        let (body, _) = self.rewrite(system, stored, form).ok()?;
+        let current = encoding::named(self.untyped().tag, self.version(), body);
+        self.with_state(system, &current, |_, _| ()).ok().map(|()| current)
+    }
+
     /// The state as its own type writes it. `None` if that would not show all that is stored.
     pub(crate) fn to_json(&self, system: &System, stored: &Tagged) -> Option<String> {
         let rewrite = |body: &[u8], form| {
@@ -271,7 +284,7 @@ impl dyn AnyKind + '_ {
     }
 }
 
-pub(super) fn decode<T: Wire>(system: &System, stored: &Tagged) -> Result<(T, Ignored), String> {
+pub(crate) fn decode<T: Wire>(system: &System, stored: &Tagged) -> Result<(T, Ignored), String> {
     if encoding::is_named(stored) {
         let read = system.scope(|| {
             let (state, ignored) = cbor::decode_grown(&stored.body)?;

@@ -9,15 +9,18 @@ use shards::{Broken, Unread};
 use tokio::time::Instant;
 
 use super::{Cached, Leader, State, mailbox};
+use crate::changes::turn::Outcome;
+use crate::changes::{self, epochs};
 use crate::collections::garbage;
 use crate::format::rows::collections::{elements, parse_lease};
 use crate::format::rows::reminders::scheduled;
 use crate::format::rows::turns::parse_state;
 use crate::format::rows::{self, Expiring, Row, Write};
 use crate::reminders::failing;
+use crate::streams::leader as streams;
 use crate::{indexes, schedule};
 
-/// Runs every few seconds. It also reviews the failing items, and drops the calls that nobody waits for any more.
+/// Runs every few seconds. It also reviews the failing items, and drops old changes and the calls that nobody waits for any more.
 pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     let (mut from, mut saved) = (rows::expiry(0, &[]), Instant::now());
     loop {
@@ -28,9 +31,11 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
             expire_row(&leader, index).await?;
         }
         failing::review(&leader).await?;
+        let has_changes = epochs::expire(&leader).await?;
         // Shard time is stored with each entry. Without one, a shard that often changes its leader would never age.
         if saved.elapsed() >= TIME_SAVED_EVERY.millis()
-            && leader.first(until.clone(), &rows::end_of(Row::Expiry.prefix())).await?.is_some()
+            && (has_changes
+                || leader.first(until.clone(), &rows::end_of(Row::Expiry.prefix())).await?.is_some())
         {
             leader.state().gate.save_time();
             saved = Instant::now();
@@ -82,6 +87,9 @@ async fn expire_row(leader: &Leader, index: Bytes) -> Result<(), Broken> {
                 state.gate.counters.keys = state.gate.counters.keys.saturating_sub(1);
                 state.unreadable.forget(&key);
                 state.followers.wake(&key);
+                let mut planned = streams::Planned::default();
+                changes::turn::plan(leader, &state, &key, Outcome::Deleted, &mut planned);
+                writes.extend(streams::apply(leader, &mut state, &key, planned));
             }
             writes.push((row, None));
             writes.extend(removals);

@@ -32,6 +32,7 @@ use self::backups::Backups;
 pub(crate) use self::leaders::Leaders;
 use self::mailbox::Mailboxes;
 pub(crate) use self::rows::Cached;
+use crate::changes::{backfill, epochs};
 use crate::collections::garbage;
 use crate::collections::leader::Followers;
 use crate::effects::Publication;
@@ -64,6 +65,10 @@ pub(crate) struct Leader {
     pub(crate) has_garbage: Notify,
     /// A stream has new events, or one of its consumers has moved.
     pub(crate) stream_changed: Notify,
+    /// The scan of a feed's consumer may have another stage.
+    pub(crate) scan_changed: Notify,
+    /// A turn has left changes for the background.
+    pub(crate) has_backfill: Notify,
     /// A turn has dropped an index.
     pub(crate) index_dropped: Notify,
     /// A transaction has locked a key, and has freed one.
@@ -179,6 +184,8 @@ impl Leader {
             committed: Notify::new(),
             has_garbage: Notify::new(),
             stream_changed: Notify::new(),
+            scan_changed: Notify::new(),
+            has_backfill: Notify::new(),
             index_dropped: Notify::new(),
             has_locks: Notify::new(),
             unlocked: Notify::new(),
@@ -188,6 +195,9 @@ impl Leader {
             version: AtomicU32::new(1),
             began: Instant::now(),
         });
+        if !leader.term.is_read_only {
+            epochs::resume(&leader);
+        }
         outbox::resume(&leader)
             .and_then(|()| home::resume(&leader, decisions))
             .inspect_err(|Broken| leader.end())?;
@@ -199,6 +209,7 @@ impl Leader {
             leader.spawn(calls::withdraw_inherited(Arc::clone(&leader)));
             leader.spawn(expiry::run(Arc::clone(&leader)));
             leader.spawn(streams::run(Arc::clone(&leader)));
+            leader.spawn(backfill::run(Arc::clone(&leader)));
         }
         leader.spawn(garbage::run(Arc::clone(&leader)));
         leader.spawn(indexes::build::run(Arc::clone(&leader)));

@@ -6,6 +6,7 @@ use netkernel::Responder;
 
 use super::mailbox::{self, Job};
 use super::{Cached, Leader, State, backups, catalog, queries, reads};
+use crate::changes::{consumers, readers};
 use crate::collections::leader as collections;
 use crate::error::Error;
 use crate::format::wire::{Operation, Reply, Table, declared_tags};
@@ -13,7 +14,7 @@ use crate::indexes;
 use crate::messages::{flush, inbox, search};
 use crate::registers::{feed, merging};
 use crate::reminders::failing;
-use crate::streams::leader as streams;
+use crate::streams::{consumer, leader as streams};
 use crate::transactions::{home, locks};
 use crate::turns::{receipts, running};
 
@@ -100,11 +101,17 @@ impl Leader {
             }
             Operation::Follow { key, field, from } => collections::follow(self, key, field, from, responder),
             Operation::Events { stream, from, waits } => streams::read(self, stream, from, waits, responder),
+            Operation::ReadFeed { feed, read } => {
+                self.spawn(readers::answer(leader(), feed, read, responder))
+            }
+            Operation::ScanFeed { feed, consumer, floor } => {
+                consumers::answer(self, (&feed, &consumer), floor, responder);
+            }
             Operation::RemoveConsumer { stream, consumer } => {
                 streams::remove_consumer(self, &stream, &consumer, responder);
             }
             Operation::SkipEvent { stream, consumer, event } => {
-                self.spawn(streams::skip_event(leader(), (stream, consumer), event, responder));
+                self.spawn(consumer::skip_event(leader(), (stream, consumer), event, responder));
             }
             Operation::HasMessages { prefix, place } => {
                 self.spawn(search::answer(leader(), prefix, place, responder));

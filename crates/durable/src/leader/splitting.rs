@@ -80,7 +80,7 @@ fn owner_of(row: &[u8], kinds: &BTreeMap<u64, String>, is_target: bool) -> Optio
         Row::State => hash(rest).map(Owner::CountedKey),
         // Only a forced recovery divides a shard that has prepared turns.
         Row::EntriesOfKey | Row::Prepared => hash(rest).map(Owner::Key),
-        Row::NamedReceipt | Row::Element | Row::Item | Row::Mark => {
+        Row::NamedReceipt | Row::Element | Row::Item | Row::Mark | Row::Backfill => {
             Some(Owner::Key(KeyHash::of(parse_keyed(row)?.0.as_str())))
         }
         Row::Due | Row::Fallback | Row::Expiry => pointing_at(rest.get(size_of::<u64>()..)?),
@@ -143,7 +143,9 @@ const DUTY_CHECK: Duration = Duration::from_millis(20);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::rows::{collections, expiry, indexes, messages, reminders, transactions, turns};
+    use crate::format::rows::{
+        changes, collections, expiry, indexes, messages, reminders, transactions, turns,
+    };
 
     #[test]
     fn every_row_of_a_key_follows_it() {
@@ -160,6 +162,7 @@ mod tests {
             reminders::fallback(1, &item),
             reminders::failing(&item),
             reminders::mark(&key),
+            changes::backfill(&key, 1),
             garbage(&collections::elements(&key, 0)),
             indexes::of_key(&key),
             transactions::prepared(&key),

@@ -46,6 +46,7 @@ use serde::de::DeserializeOwned;
 use values::keys::Order;
 
 pub use self::sort_key::{ElementText, SortKey};
+pub use crate::changes::declaration::Changes;
 use crate::client::Client;
 pub use crate::client::query::ParsedPrefix;
 use crate::collections::StateKeys;

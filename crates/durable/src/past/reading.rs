@@ -101,6 +101,7 @@ fn layout(row: Row) -> Option<Layout> {
         | Row::Outgoing
         | Row::Received
         | Row::StreamHead
+        | Row::Backfill
         | Row::Event => None,
     }
 }

@@ -1,6 +1,7 @@
 //! A leader's part of streams: it appends the events of turns, drops old ones, and answers readers.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +14,9 @@ use tokio::time::Instant;
 
 use super::{Declared, WhenFull, consumer};
 use crate::catalog::StreamInfo;
-use crate::client::events::Event;
+use crate::changes::epochs;
 use crate::error::Error;
+use crate::format::rows::changes::Subject;
 use crate::format::rows::streams::{Consumer, Head, Place, StoredEvent, event, parse_event, parse_head};
 use crate::format::rows::transactions::Emitted;
 use crate::format::rows::{self, Row, Write};
@@ -29,10 +31,18 @@ pub(crate) struct Streams(pub(super) BTreeMap<String, Live>);
 
 pub(super) struct Live {
     pub(super) head: Head,
-    /// The consumers that have events to handle: since when without progress, and their last error.
-    pub(super) waiting: BTreeMap<String, (Instant, Option<String>)>,
+    /// The consumers that have something to handle.
+    pub(super) waiting: BTreeMap<String, Waiting>,
     /// A turn was refused, and no consumer has made room since.
     pub(super) is_full: bool,
+}
+
+pub(super) struct Waiting {
+    /// It has made no progress since.
+    since: Instant,
+    pub(super) error: Option<String>,
+    /// The key of a scan that it has rejected alone, and how far the scan is without it.
+    pub(super) rejected: Option<(Key, consumer::Progress)>,
 }
 
 /// The events of one turn. [`apply`] must follow when they are submitted.
@@ -40,16 +50,20 @@ pub(super) struct Live {
 pub(crate) struct Planned {
     pub(crate) writes: Vec<Write>,
     heads: BTreeMap<String, Head>,
+    /// It leaves changes for the background.
+    pub(crate) has_backfill: bool,
+    /// Why the key's state does not fit one of its feeds.
+    pub(crate) misfit: Option<String>,
 }
 
 impl Live {
     /// Takes a changed head.
     pub(super) fn update(&mut self, head: Head) {
-        self.waiting
-            .retain(|name, _| head.consumers.get(name).is_some_and(|consumer| consumer.next < head.end));
-        for (name, _) in head.consumers.iter().filter(|(_, consumer)| consumer.next < head.end) {
+        self.waiting.retain(|name, _| head.has_work(name));
+        for name in head.consumers.keys().filter(|name| head.has_work(name)) {
             if !self.waiting.contains_key(name) {
-                self.waiting.insert(name.clone(), (Instant::now(), None));
+                self.waiting
+                    .insert(name.clone(), Waiting { since: Instant::now(), error: None, rejected: None });
             }
         }
         self.is_full &= head.needed() == self.head.needed();
@@ -61,7 +75,10 @@ impl Streams {
     pub(crate) fn load(term: &Leadership, gate: &Gate<Release>) -> Result<Self, Broken> {
         let mut streams = Self::default();
         for (row, value) in rows::all(gate, Row::StreamHead.prefix())? {
-            streams.set(term.health.parsed(parse_head(&row))?.to_owned(), term.health.decode(&value)?);
+            streams.set(
+                term.health.parsed(parse_head(&row))?.to_owned(),
+                term.health.parsed(Head::read(&value))?,
+            );
         }
         Ok(streams)
     }
@@ -71,13 +88,34 @@ impl Streams {
         self.0.entry(name).or_insert_with(new).update(head);
     }
 
-    pub(super) fn head(&self, name: &str) -> Option<&Head> {
+    pub(crate) fn head(&self, name: &str) -> Option<&Head> {
         self.0.get(name).map(|live| &live.head)
+    }
+
+    /// The names and heads of all feeds of changes.
+    pub(crate) fn feeds(&self) -> Vec<(String, Head)> {
+        let feeds = self.0.iter().filter(|(_, live)| live.head.feed.is_some());
+        feeds.map(|(name, live)| (name.clone(), live.head.clone())).collect()
+    }
+
+    /// The feeds of a kind that are on.
+    pub(crate) fn feeds_of<'a>(
+        &'a self,
+        kind: &'a str,
+    ) -> impl Iterator<Item = (&'a str, Subject<'a>, &'a Head)> {
+        let from_kind = self.0.range::<str, _>((Bound::Included(kind), Bound::Unbounded));
+        from_kind.take_while(move |(name, _)| name.starts_with(kind)).filter_map(move |(name, live)| {
+            let subject = Subject::of(name).filter(|subject| subject.kind == kind)?;
+            live.head.epoch().map(|_| (name.as_str(), subject, &live.head))
+        })
     }
 
     /// Whether a consumer has events to handle, and is not stalled.
     pub(crate) fn is_consuming(&self) -> bool {
-        self.0.values().flat_map(|live| live.waiting.values()).any(|(since, _)| since.elapsed() < STALLED)
+        self.0
+            .values()
+            .flat_map(|live| live.waiting.values())
+            .any(|waiting| waiting.since.elapsed() < STALLED)
     }
 
     /// Those with events, and those that this node has declared.
@@ -93,7 +131,9 @@ impl Streams {
         for (stream, Live { head, waiting, is_full }) in &self.0 {
             problems.extend(is_full.then(|| Problem::StreamFull { stream: stream.clone() }));
             let declared = leader.node.stream(stream);
-            for (name, (_, error)) in waiting.iter().filter(|(_, (since, _))| since.elapsed() >= STALLED) {
+            for (name, Waiting { error, .. }) in
+                waiting.iter().filter(|(_, it)| it.since.elapsed() >= STALLED)
+            {
                 let runs =
                     declared.iter().flat_map(|declared| &declared.consumers).any(|(known, _)| known == name);
                 let otherwise =
@@ -139,6 +179,12 @@ pub(crate) fn plan(leader: &Leader, state: &State, key: &Key, events: &[Emitted]
 }
 
 impl Planned {
+    /// Adds the new head of a feed.
+    pub(crate) fn set_head(&mut self, stream: &str, head: Head) {
+        self.writes.push(head.write(stream));
+        self.heads.insert(stream.to_owned(), head);
+    }
+
     /// Fails if a stream is full.
     pub(crate) fn check(&self, leader: &Leader, state: &mut State) -> Result<(), Error> {
         for (stream, head) in &self.heads {
@@ -160,18 +206,27 @@ impl Planned {
 }
 
 /// Takes the heads of a turn's streams, and returns its writes. Submit them under the same lock.
-pub(crate) fn apply(leader: &Leader, state: &mut State, Planned { writes, heads }: Planned) -> Vec<Write> {
+pub(crate) fn apply(leader: &Leader, state: &mut State, key: &Key, planned: Planned) -> Vec<Write> {
+    let Planned { writes, heads, has_backfill, misfit } = planned;
     if !heads.is_empty() {
         leader.stream_changed.notify_waiters();
+    }
+    if has_backfill {
+        leader.has_backfill.notify_waiters();
+    }
+    if let Some(reason) = misfit {
+        state.unreadable.record(key, reason);
     }
     heads.into_iter().for_each(|(name, head)| state.streams.set(name, head));
     writes
 }
 
 /// Submits a head that no turn has changed, after other writes.
-pub(super) fn store(leader: &Leader, state: &mut State, name: &str, head: Head, mut writes: Vec<Write>) {
+pub(crate) fn store(leader: &Leader, state: &mut State, name: &str, head: Head, mut writes: Vec<Write>) {
     writes.push(head.write(name));
-    let writes = apply(leader, state, Planned { writes, heads: BTreeMap::from([(name.to_owned(), head)]) });
+    leader.stream_changed.notify_waiters();
+    leader.scan_changed.notify_waiters();
+    state.streams.set(name.to_owned(), head);
     leader.submit(state, writes, []);
 }
 
@@ -183,6 +238,9 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
         for (name, declared) in declared {
             if !seen.contains(&name) {
                 seen.push(name.clone());
+                if Subject::of(&name).is_some() {
+                    leader.spawn(epochs::begin(Arc::clone(&leader), name.clone(), Arc::clone(&declared)));
+                }
                 for at in 0..declared.consumers.len() {
                     leader.spawn(consumer::run(Arc::clone(&leader), name.clone(), Arc::clone(&declared), at));
                 }
@@ -198,49 +256,64 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
 /// Drops the oldest events while the stream is over its limit. Events that no consumer needs go an eighth at a time.
 async fn trim(leader: Arc<Leader>, name: String, declared: Arc<Declared>) -> Result<(), Broken> {
     let limit_bytes = declared.limit_bytes(&leader.term);
-    let may_go = |head: &Head, place: Place| match place < with_consumers(Some(head), &declared).needed() {
-        true => head.bytes_from(place) > limit_bytes - limit_bytes / 8,
-        false => declared.when_full == WhenFull::DropOldest && head.bytes_from(place) > limit_bytes,
+    let may_go = |head: &Head| match head.first < with_consumers(Some(head), &declared).needed() {
+        true => head.bytes_from(head.first) > limit_bytes - limit_bytes / 8,
+        false => declared.when_full == WhenFull::DropOldest && head.bytes_from(head.first) > limit_bytes,
     };
+    let is_due = |head: &Head| head.bytes_from(head.first) > limit_bytes && may_go(head);
     loop {
         let changed = leader.stream_changed.notified();
-        let reading = {
-            let state = leader.state();
-            let is_due = |head: &&Head| head.bytes_from(head.first) > limit_bytes && may_go(head, head.first);
-            let span =
-                |head: &Head| Span::new(event(&name, head.first.number), event(&name, head.end.number));
-            state
-                .streams
-                .head(&name)
-                .filter(is_due)
-                .map(|head| state.gate.read(span(head), TRIMMED_ROWS.get()))
-        };
-        let Some(reading) = reading else {
+        if !drop_oldest(&leader, &name, is_due, may_go).await? {
             changed.await;
-            continue;
-        };
-        let (health, page) = (&leader.term.health, reading.page().await?);
-        health.parsed(page.rows.first())?;
-        {
-            let (mut state, mut writes) = (leader.state(), Vec::new());
-            let mut head = state.streams.head(&name).cloned().expect("a stream stays");
-            for (row, value) in page.rows {
-                if !may_go(&head, head.first) {
-                    break;
-                }
-                let number = health.parsed(parse_event(&row))?.1.saturating_add(1);
-                head.first = Place { number, offset: health.decode::<StoredEvent>(&value)?.end_offset };
-                writes.push((row, None));
-            }
-            host::reached("a stream is trimmed");
-            store(&leader, &mut state, &name, head, writes);
         }
-        leader.write(Vec::new()).await;
     }
+}
+
+/// Drops up to a page of events, for as long as the oldest may go. Returns false at once if that is not due.
+pub(crate) async fn drop_oldest(
+    leader: &Leader,
+    name: &str,
+    is_due: impl Fn(&Head) -> bool,
+    may_go: impl Fn(&Head) -> bool,
+) -> Result<bool, Broken> {
+    let reading = {
+        let state = leader.state();
+        let span = |head: &Head| Span::new(event(name, head.first.number), event(name, head.end.number));
+        let head = state.streams.head(name).filter(|head| is_due(head));
+        head.map(|head| state.gate.read(span(head), TRIMMED_ROWS.get()))
+    };
+    let Some(reading) = reading else { return Ok(false) };
+    let (health, page) = (&leader.term.health, reading.page().await?);
+    health.parsed(page.rows.first())?;
+    {
+        let (mut state, mut writes) = (leader.state(), Vec::new());
+        let mut head = state.streams.head(name).cloned().expect("a stream stays");
+        for (row, value) in page.rows {
+            let number = health.parsed(parse_event(&row))?.1;
+            // A feed drops events for its size and for their age, in two tasks.
+            if number < head.first.number {
+                continue;
+            }
+            if !may_go(&head) {
+                break;
+            }
+            let offset = health.decode::<StoredEvent>(&value)?.end_offset;
+            head.first = Place { number: number.saturating_add(1), offset };
+            writes.push((row, None));
+        }
+        host::reached("a stream is trimmed");
+        store(leader, &mut state, name, head, writes);
+    }
+    leader.write(Vec::new()).await;
+    Ok(true)
 }
 
 /// Answers a reader with the events from a number on, or from the oldest.
 pub(crate) fn read(leader: &Arc<Leader>, name: String, from: Option<u64>, waits: bool, responder: Responder) {
+    if Subject::of(&name).is_some() {
+        let reason = format_args!("`{name}` is a feed of changes, which a program reads with `changes`");
+        return Reply::Failed(Error::invalid(reason)).send(responder);
+    }
     let (reading, is_declared) = (Arc::clone(leader), leader.node.stream(&name).is_some());
     let find = move |state: &State, _: &Cached<'_>| match state.streams.head(&name) {
         None if !is_declared => {
@@ -290,42 +363,14 @@ pub(crate) fn remove_consumer(leader: &Leader, stream: &str, name: &str, respond
     let mut head = state.streams.head(stream).cloned().unwrap_or_default();
     let was_there = head.consumers.remove(name).is_some();
     if was_there {
+        if let Some(feed) = &mut head.feed {
+            feed.scans.remove(name);
+        }
         store(leader, &mut state, stream, head, Vec::new());
     }
     leader.reply(&mut state, responder, Reply::done(&was_there));
 }
 
-/// Moves a consumer past its next event, if that has this id.
-pub(crate) async fn skip_event(
-    leader: Arc<Leader>,
-    (stream, name): (String, String),
-    id: String,
-    responder: Responder,
-) -> Result<(), Broken> {
-    let (stream, name) = (stream.as_str(), name.as_str());
-    let read_next = |state: &State, cached: &Cached<'_>| {
-        let consumer = state.streams.head(stream).and_then(|head| head.consumers.get(name));
-        consumer.map_or(Ok(None), |consumer| cached.get::<StoredEvent>(&event(stream, consumer.next.number)))
-    };
-    let (mut state, next) = leader.lock_with(read_next).await?;
-    let mut head = state.streams.head(stream).cloned().unwrap_or_default();
-    let mut is_next = false;
-    if let Some(consumer) = head.consumers.get_mut(name)
-        && let Some(stored) = next
-    {
-        consumer.next = Place { number: consumer.next.number + 1, offset: stored.end_offset };
-        consumer.missed = consumer.missed.saturating_add(1);
-        is_next = Event::of(stored).id == id;
-    }
-    if is_next {
-        tracing::warn!(stream, consumer = name, event = id, "an operator has skipped an event");
-        state.streams.0.get_mut(stream).expect("it has a head").waiting.remove(name);
-        store(&leader, &mut state, stream, head, Vec::new());
-    }
-    leader.reply(&mut state, responder, Reply::done(&is_next));
-    Ok(())
-}
-
-pub(super) const BATCH_EVENTS: Limit = Limit::new("events of a batch", 256, 1);
+pub(crate) const BATCH_EVENTS: Limit = Limit::new("events of a batch", 256, 1);
 const TRIMMED_ROWS: Limit = Limit::new("events that are dropped at once", 1_024, 1);
 const STALLED: Duration = Duration::from_secs(30);

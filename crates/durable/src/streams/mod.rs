@@ -1,13 +1,12 @@
 //! Streams of events. A turn appends to its own shard's part of a stream, and consumers run on each shard's leader.
 
-mod consumer;
+pub(crate) mod consumer;
 pub(crate) mod leader;
 
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use bytes::Bytes;
 use genserver::System;
 use netkernel::BoxFuture;
 use serde::de::DeserializeOwned;
@@ -15,6 +14,7 @@ use values::stored;
 
 use crate::client::events::Event;
 use crate::error::SpawnError;
+use crate::format::rows::streams::StoredEvent;
 
 /// Configures a stream of events `E`. Turns add to it with [`emit`](crate::DurableCx::emit).
 ///
@@ -60,15 +60,39 @@ pub struct Batch<E> {
 /// A stream of any type.
 pub(crate) struct Declared {
     /// `None` for the default.
-    limit_bytes: Option<u64>,
-    when_full: WhenFull,
-    timeout: Duration,
+    pub(crate) limit_bytes: Option<u64>,
+    pub(crate) when_full: WhenFull,
+    pub(crate) timeout: Duration,
+    /// How long a feed of changes keeps its events.
+    pub(crate) keep: Option<Duration>,
     pub(crate) consumers: Vec<(String, Consume)>,
     /// Why bytes are no event of the stream.
     pub(crate) check: fn(&[u8]) -> Result<(), String>,
 }
 
+/// A batch of any type, also of a feed of changes.
+#[derive(Default)]
+pub(crate) struct Delivery {
+    pub(crate) events: Vec<StoredEvent>,
+    pub(crate) missed: u64,
+    /// A feed has lost an unknown number of changes.
+    pub(crate) has_gap: bool,
+    /// The floor of a scan that is complete.
+    pub(crate) complete: Option<u64>,
+}
+
+impl Delivery {
+    fn is_empty(&self) -> bool {
+        self.events.is_empty() && self.missed == 0 && !self.has_gap && self.complete.is_none()
+    }
+}
+
 impl Declared {
+    pub(crate) fn new(check: fn(&[u8]) -> Result<(), String>) -> Self {
+        let when_full = WhenFull::default();
+        Self { limit_bytes: None, when_full, timeout: TIMEOUT, keep: None, consumers: Vec::new(), check }
+    }
+
     fn limit_bytes(&self, term: &shards::Leadership) -> u64 {
         self.limit_bytes.unwrap_or(if term.was_growing { GROWING_LIMIT_BYTES } else { LIMIT_BYTES })
     }
@@ -78,18 +102,14 @@ impl Declared {
     }
 }
 
-type Consume = Box<
-    dyn Fn(&System, &Batch<Bytes>) -> Result<BoxFuture<'static, Result<(), String>>, String> + Send + Sync,
->;
+type Consume =
+    Box<dyn Fn(&System, &Delivery) -> Result<BoxFuture<'static, Result<(), String>>, String> + Send + Sync>;
 
 impl<E: DeserializeOwned + 'static> Stream<E> {
     /// A stream without consumers.
     #[must_use]
     pub fn new() -> Self {
-        let (when_full, check) =
-            (WhenFull::default(), |event: &[u8]| stored::decode_exact::<E>(event).map(drop));
-        let declared =
-            Declared { limit_bytes: None, when_full, timeout: TIMEOUT, consumers: Vec::new(), check };
+        let declared = Declared::new(|event| stored::decode_exact::<E>(event).map(drop));
         Self { declared, event: PhantomData }
     }
 
@@ -131,7 +151,8 @@ impl<E: DeserializeOwned + 'static> Stream<E> {
         Failure: fmt::Display,
     {
         let erased: Consume = Box::new(move |system, batch| {
-            let events = batch.events.iter().map(|event| event.decode(system)).collect::<Result<_, _>>()?;
+            let events = batch.events.iter().map(|event| Event::of(event.clone()).decode(system));
+            let events = events.collect::<Result<_, _>>()?;
             let consumed = consume(Batch { events, missed: batch.missed });
             Ok(Box::pin(async { consumed.await.map_err(|error| error.to_string()) }))
         });

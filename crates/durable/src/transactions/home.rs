@@ -180,12 +180,12 @@ impl Transaction {
     ) -> Result<Option<Responder>, Broken> {
         let (leader, own) = (&self.leader, held.remove(&self.leader.term.shard).unwrap_or_default());
         let read = |state: &State, cached: &Cached<'_>| {
-            let entries: Result<Vec<_>, _> =
-                own.iter().map(|key| locks::read_entries(state, cached, key)).collect();
+            let replaced: Result<Vec<_>, _> =
+                own.iter().map(|key| locks::read_replaced(state, cached, key)).collect();
             // A plain call or a later call of this slot may have left a receipt meanwhile.
-            Ok((entries?, self.replay(cached)?, LastCall::read(cached, &self.request.row)?))
+            Ok((replaced?, self.replay(cached)?, LastCall::read(cached, &self.request.row)?))
         };
-        let (mut state, (entries, replayed, last)) = leader.lock_with(read).await?;
+        let (mut state, (replaced, replayed, last)) = leader.lock_with(read).await?;
         let state = &mut *state;
         assert!(state.transactions.attempts.remove(&attempt), "an attempt is decided once");
         let is_wanted = !responder.is_cancelled() && Instant::now() < self.deadline;
@@ -195,7 +195,7 @@ impl Transaction {
         });
         let (commits, mut writes, mut releases) = (decided.is_ok(), Vec::new(), Vec::new());
         let has_effect = commits && own.iter().any(|key| state.locks.bytes_of(key, attempt) > Some(0));
-        for key in own.iter().zip(&entries) {
+        for key in own.iter().zip(&replaced) {
             locks::free(leader, state, key, (attempt, commits), (&mut writes, &mut releases));
         }
         if commits && !held.is_empty() {

@@ -18,12 +18,14 @@ use tokio::time::Instant;
 
 use crate::client::Target;
 use crate::error::Error;
+use crate::format::rows::changes::Subject;
 use crate::format::rows::transactions::{Prepared, TurnRecord, parse_prepared, prepared};
 use crate::format::rows::{self, Row, Write};
-use crate::format::wire::{Attempt, Fate, Operation, Reply, Table};
-use crate::indexes::{self, Entries};
+use crate::format::wire::{Attempt, Fate, FeedRead, Operation, Reply, Table};
+use crate::indexes;
 use crate::leader::{Cached, Leader, Release, State, Urgency};
 use crate::status::{Problem, REPORTED_MAX};
+use crate::turns::record::Replaced;
 
 #[derive(Default)]
 pub(crate) struct Locks {
@@ -135,6 +137,9 @@ impl Locks {
                 record.messages.iter().any(|sent| flush.awaits(&sent.to, &sent.message))
             }
             _ if !record.changes_rows() => false,
+            Operation::ReadFeed { feed, read: FeedRead::Events { waits: false, .. } } => {
+                Subject::of(feed).is_some_and(|subject| subject.kind == key.kind())
+            }
             Operation::Scan { prefix, .. } => key.as_str().starts_with(prefix),
             Operation::Page { table: Table::Collection { key: read, .. }, .. }
             | Operation::Follow { key: read, .. } => key == read,
@@ -202,11 +207,11 @@ pub(crate) fn prepare(leader: &Leader, state: &mut State, attempt: u64, keys: &[
     true
 }
 
-/// The index entries that the turn of a locked key replaces if it commits.
-pub(super) fn read_entries(state: &State, cached: &Cached<'_>, key: &Key) -> Result<Entries, Unread> {
+/// What the turn of a locked key replaces if it commits.
+pub(super) fn read_replaced(state: &State, cached: &Cached<'_>, key: &Key) -> Result<Replaced, Unread> {
     match state.locks.by_key.get(key) {
-        Some(lock) => lock.turn.record.read_entries(state, cached, key),
-        None => Ok(Entries::default()),
+        Some(lock) => lock.turn.record.read_replaced(state, cached, key),
+        None => Ok(Replaced::default()),
     }
 }
 
@@ -214,14 +219,14 @@ pub(super) fn read_entries(state: &State, cached: &Cached<'_>, key: &Key) -> Res
 pub(super) fn free(
     leader: &Leader,
     state: &mut State,
-    (key, entries): (&Key, &Entries),
+    (key, replaced): (&Key, &Replaced),
     (attempt, commits): (u64, bool),
     (writes, releases): (&mut Vec<Write>, &mut Vec<Release>),
 ) {
     let Some(Lock { turn, stage, outcome, .. }) = state.locks.take(key, attempt) else { return };
     writes.extend((stage != Stage::Ran).then(|| (prepared(key), None)));
     if commits {
-        let planned = turn.record.plan_admitted(leader, state, (key, entries));
+        let planned = turn.record.plan_admitted(leader, state, (key, replaced));
         planned.apply(leader, state, (writes, releases));
     }
     let _unless_its_task_has_ended = outcome.map(|outcome| outcome.send(commits));
@@ -239,10 +244,10 @@ pub(crate) async fn finish_all(
 ) -> Result<(), Broken> {
     for (attempt, keys) in attempts {
         let read = |state: &State, cached: &Cached<'_>| {
-            keys.iter().map(|key| read_entries(state, cached, key)).collect::<Result<Vec<_>, _>>()
+            keys.iter().map(|key| read_replaced(state, cached, key)).collect::<Result<Vec<_>, _>>()
         };
-        let (mut state, entries) = leader.lock_with(read).await?;
-        for key in keys.iter().zip(&entries) {
+        let (mut state, replaced) = leader.lock_with(read).await?;
+        for key in keys.iter().zip(&replaced) {
             finish(&leader, &mut state, attempt, key, commits);
         }
     }
@@ -255,7 +260,7 @@ pub(super) fn finish(
     leader: &Leader,
     state: &mut State,
     attempt: u64,
-    (key, entries): (&Key, &Entries),
+    (key, replaced): (&Key, &Replaced),
     commits: bool,
 ) {
     // The home has committed only what was prepared.
@@ -267,7 +272,7 @@ pub(super) fn finish(
     let urgency =
         if state.locks.held(key, attempt).is_some_and(causes_work) { Urgency::Urgent } else { Urgency::Lazy };
     let (mut writes, mut releases) = (Vec::new(), Vec::new());
-    free(leader, state, (key, entries), (attempt, commits), (&mut writes, &mut releases));
+    free(leader, state, (key, replaced), (attempt, commits), (&mut writes, &mut releases));
     if !writes.is_empty() {
         leader.submit_as(urgency, state, writes, releases);
     }
@@ -280,13 +285,13 @@ pub(crate) async fn settle(
     commits: bool,
     responder: Responder,
 ) -> Result<(), Broken> {
-    let (mut state, entries) = leader.lock_with(|state, cached| read_entries(state, cached, &key)).await?;
+    let (mut state, replaced) = leader.lock_with(|state, cached| read_replaced(state, cached, &key)).await?;
     let state = &mut *state;
     let reply = match state.locks.by_key.get(&key).map(|lock| (lock.stage, lock.turn.attempt.id)) {
         None => Reply::done(&false),
         Some((Stage::Orphaned, attempt)) => {
             tracing::warn!(key = key.as_str(), commits, "an operator has resolved a prepared transaction");
-            finish(&leader, state, attempt, (&key, &entries), commits);
+            finish(&leader, state, attempt, (&key, &replaced), commits);
             Reply::done(&true)
         }
         Some(_) => Reply::Failed(Error::invalid(format_args!(
@@ -348,7 +353,7 @@ async fn resolve(leader: Arc<Leader>, key: Key, attempt: Attempt) -> Result<(), 
     let is_undone =
         leader.node.client.router.is_undone(term.store.id, attempt.home, Some(attempt.generation));
     let fate = fate.or_else(|error| if is_undone { Ok(Fate::Lost) } else { Err(error) });
-    let (mut state, entries) = leader.lock_with(|state, cached| read_entries(state, cached, &key)).await?;
+    let (mut state, replaced) = leader.lock_with(|state, cached| read_replaced(state, cached, &key)).await?;
     let state = &mut *state;
     let Some(lock) = state.locks.held(&key, attempt.id) else { return Ok(()) };
     lock.is_resolving = false;
@@ -365,7 +370,7 @@ async fn resolve(leader: Arc<Leader>, key: Key, attempt: Attempt) -> Result<(), 
         (Ok(Fate::Running) | Err(_), _) => return Ok(()),
     };
     host::reached("a locked key asks its home");
-    finish(&leader, state, attempt.id, (&key, &entries), commits);
+    finish(&leader, state, attempt.id, (&key, &replaced), commits);
     Ok(())
 }
 

@@ -12,9 +12,9 @@ use crate::client::transaction::lock_order;
 use crate::error::Error;
 use crate::format::refusals::Refusals;
 use crate::format::wire::{Attempt, Call, Identity, Operation, Part, Ran};
-use crate::indexes::Entries;
 use crate::leader::Leader;
 use crate::leader::testing::{key_in, with_leader};
+use crate::turns::record::Replaced;
 
 fn read() -> Tagged {
     Tagged { tag: "$register get".to_owned(), version: 1, body: Bytes::new() }
@@ -85,7 +85,7 @@ fn a_waiting_request_whose_home_has_given_up_takes_no_lock() {
         let (key, moment) = (key_in(leader, 0, "$r"), Duration::from_millis(20));
         assert!(matches!(run(leader, &key, (1, 1), false).await, Ok(Ran::Locked(..))));
         assert!(timeout(moment, run(leader, &key, (2, 1), false)).await.is_err());
-        locks::finish(leader, &mut leader.state(), 1, (&key, &Entries::default()), false);
+        locks::finish(leader, &mut leader.state(), 1, (&key, &Replaced::default()), false);
         sleep(moment).await;
         assert!(!leader.state().locks.contains(&key));
     });

@@ -201,11 +201,11 @@ impl Active {
         let read = |state: &State, cached: &Cached<'_>| {
             let last_calls: Result<Vec<_>, _> =
                 receipts.iter().map(|row| LastCall::read(cached, row)).collect();
-            Ok((last_calls?, record.read_entries(state, cached, &key)?))
+            Ok((last_calls?, record.read_replaced(state, cached, &key)?))
         };
-        let (mut state, (last_calls, entries)) = leader.lock_with(read).await?;
+        let (mut state, (last_calls, replaced)) = leader.lock_with(read).await?;
         let is_draining = due.is_some_and(|item| item.name.is_none());
-        let planned = match record.plan(&leader, &mut state, (&key, &entries), is_draining) {
+        let planned = match record.plan(&leader, &mut state, (&key, &replaced), is_draining) {
             Ok(planned) => planned,
             Err(failure) => return Ok(Err(failure)),
         };
@@ -240,9 +240,9 @@ impl Active {
         let receipt = answer.as_ref().map(|answer| &answer.request.row);
         let read = |state: &State, cached: &Cached<'_>| {
             let last = receipt.map(|row| LastCall::read(cached, row)).transpose()?;
-            Ok((last, record.read_entries(state, cached, key)?))
+            Ok((last, record.read_replaced(state, cached, key)?))
         };
-        let (mut state, (last, entries)) = leader.lock_with(read).await?;
+        let (mut state, (last, replaced)) = leader.lock_with(read).await?;
         let state = &mut *state;
         let (mut writes, mut releases) = (Vec::new(), Vec::new());
         self.found = None;
@@ -250,7 +250,7 @@ impl Active {
             write_receipt(state, answer, last, &mut writes);
         }
         self.items.remember(&record.items);
-        record.plan_admitted(&leader, state, (key, &entries)).apply(
+        record.plan_admitted(&leader, state, (key, &replaced)).apply(
             &leader,
             state,
             (&mut writes, &mut releases),

@@ -20,10 +20,10 @@ use crate::format::refusals::Refusals;
 use crate::format::registers::Put;
 use crate::format::signed;
 use crate::format::wire::{Attempt, Ran, Reply, TURN_BYTES_MAX};
-use crate::indexes::Entries;
 use crate::leader::mailbox::Job;
 use crate::leader::{Cached, State};
 use crate::transactions::locks;
+use crate::turns::record::Replaced;
 
 impl Active {
     /// `prepares`: the turn is prepared at once.
@@ -133,15 +133,15 @@ impl Active {
         let key = &self.key;
         let record = recorded.as_ref().ok().map(|(record, _)| record);
         let read = |state: &State, cached: &Cached<'_>| match record {
-            Some(record) => record.read_entries(state, cached, key),
-            None => Ok(Entries::default()),
+            Some(record) => record.read_replaced(state, cached, key),
+            None => Ok(Replaced::default()),
         };
-        let (mut state, entries) = leader.lock_with(read).await?;
+        let (mut state, replaced) = leader.lock_with(read).await?;
         let state = &mut *state;
         let planned = match recorded {
             Ok(_) if state.locks.is_full() => Err(Error::Overloaded),
             Ok((record, remainder)) => {
-                let planned = record.plan(&leader, state, (key, &entries), false);
+                let planned = record.plan(&leader, state, (key, &replaced), false);
                 planned.map(|planned| (planned, remainder)).map_err(|failure| failure.error())
             }
             Err(error) => Err(error),

@@ -1,9 +1,12 @@
 //! All that a turn does to its shard. A plain turn applies its record at once. That of a transaction is stored first, and any later
 //! leader can apply it without the program.
 
+use bytes::Bytes;
 use keyed::Key;
 use shards::Unread;
 
+use crate::changes;
+use crate::changes::turn::Outcome;
 use crate::collections::garbage;
 use crate::format::rows::Write;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
@@ -22,25 +25,39 @@ pub(crate) struct Planned<'a> {
     indexed: indexes::Planned,
 }
 
+/// What a record replaces, as far as its indexes and feeds need it. Use it under the lock that has read it.
+#[derive(Default)]
+pub(crate) struct Replaced {
+    entries: Entries,
+    state: Option<Bytes>,
+}
+
 impl TurnRecord {
     /// Whether it writes the state, a collection or an index.
     pub(crate) fn changes_rows(&self) -> bool {
         !self.writes.is_empty() || !matches!(self.fate, StateFate::Unchanged)
     }
 
-    /// The index entries that it replaces.
-    pub(crate) fn read_entries(
+    pub(crate) fn read_replaced(
         &self,
         state: &State,
         cached: &Cached<'_>,
         key: &Key,
-    ) -> Result<Entries, Unread> {
-        let replaces = match self.fate {
-            StateFate::Written { .. } => state.indexes.of_kind(key.kind()).next().is_some(),
-            StateFate::Deleted => true,
-            StateFate::Unchanged => false,
-        };
-        if replaces { Entries::read(cached, key) } else { Ok(Entries::default()) }
+    ) -> Result<Replaced, Unread> {
+        let mut replaced = Replaced::default();
+        match self.fate {
+            StateFate::Written { is_new, .. } => {
+                if state.indexes.of_kind(key.kind()).next().is_some() {
+                    replaced.entries = Entries::read(cached, key)?;
+                }
+                if !is_new {
+                    replaced.state = changes::turn::read_old_state(state, cached, key)?;
+                }
+            }
+            StateFate::Deleted => replaced.entries = Entries::read(cached, key)?,
+            StateFate::Unchanged => {}
+        }
+        Ok(replaced)
     }
 
     /// It fails if the outbox, an inbox or a stream has no room. `is_draining`: the turn takes a message from its own inbox.
@@ -48,12 +65,12 @@ impl TurnRecord {
         self,
         leader: &Leader,
         state: &mut State,
-        (key, entries): (&'a Key, &Entries),
+        (key, replaced): (&'a Key, &Replaced),
         is_draining: bool,
     ) -> Result<Planned<'a>, Failure> {
         let is_limited = |place| !self.unlimited.contains(&place);
         let outgoing = outbox::prepare(leader, state, (key, is_draining), &self.messages, is_limited)?;
-        let planned = self.plan_with(leader, state, (key, entries), outgoing);
+        let planned = self.plan_with(leader, state, (key, replaced), outgoing);
         planned.emitted.check(leader, state).map(|()| planned).map_err(Failure::Turn)
     }
 
@@ -62,34 +79,34 @@ impl TurnRecord {
         self,
         leader: &Leader,
         state: &State,
-        (key, entries): (&'a Key, &Entries),
+        (key, replaced): (&'a Key, &Replaced),
     ) -> Planned<'a> {
         let outgoing = outbox::number(leader, state, &self.messages);
-        self.plan_with(leader, state, (key, entries), outgoing)
+        self.plan_with(leader, state, (key, replaced), outgoing)
     }
 
     fn plan_with<'a>(
         self,
         leader: &Leader,
         state: &State,
-        (key, entries): (&'a Key, &Entries),
+        (key, replaced): (&'a Key, &Replaced),
         outgoing: Outgoing,
     ) -> Planned<'a> {
         let mut indexed = indexes::Planned::default();
+        let mut emitted = streams::plan(leader, state, key, &self.events);
         match &self.fate {
             StateFate::Written { indexed: values, .. } => {
-                indexed = indexes::plan(state, (key, entries), values);
+                indexed = indexes::plan(state, (key, &replaced.entries), values);
+                let outcome = Outcome::Written { writes: &self.writes, old: replaced.state.as_deref() };
+                changes::turn::plan(leader, state, key, outcome, &mut emitted);
             }
-            StateFate::Deleted => entries.remove(key, &mut indexed.writes),
+            StateFate::Deleted => {
+                replaced.entries.remove(key, &mut indexed.writes);
+                changes::turn::plan(leader, state, key, Outcome::Deleted, &mut emitted);
+            }
             StateFate::Unchanged => {}
         }
-        Planned {
-            emitted: streams::plan(leader, state, key, &self.events),
-            key,
-            record: self,
-            outgoing,
-            indexed,
-        }
+        Planned { key, record: self, outgoing, emitted, indexed }
     }
 }
 
@@ -125,7 +142,7 @@ impl Planned<'_> {
         let (sent, forwards) = outbox::send_from(leader, state, (key, &record), outgoing);
         writes.extend(record.writes.into_iter().chain(record.items.apply(state, key)).chain(sent));
         writes.extend(indexes::apply(leader, state, key.kind(), indexed));
-        writes.extend(streams::apply(leader, state, emitted));
+        writes.extend(streams::apply(leader, state, key, emitted));
         releases.extend(forwards);
     }
 }

@@ -6,6 +6,7 @@ mod backups;
 mod builds;
 mod calls;
 mod changed_indexes;
+mod changes;
 mod clocks;
 mod collections;
 mod crashes;

@@ -29,7 +29,7 @@ pub(crate) use self::voters::Voters;
 use crate::clock::Clock;
 use crate::disk::{Broken, Filter, Health, Machine, Reading, Rows, View};
 use crate::format::rows::{self, Page, Span};
-use crate::format::{Note, Reply, Route, ShardId, StoreInfo, encode};
+use crate::format::{Note, RECOVERED_GENERATION, Reply, Route, ShardId, StoreInfo, encode};
 use crate::settings::{Rule, Rules};
 use crate::stamps::Stamps;
 use crate::sync::locked;
@@ -149,6 +149,13 @@ impl Ticks {
 pub struct Snapshot(Arc<View>, Option<Filter>);
 
 impl Leadership {
+    /// Whether a forced recovery lies between this shard and an earlier [generation](Self::generation) of it, or of an ancestor.
+    /// A split raises the generation too, by far less.
+    #[must_use]
+    pub fn is_recovered_since(&self, generation: u64) -> bool {
+        self.generation.abs_diff(generation) >= RECOVERED_GENERATION
+    }
+
     /// Opens the gate that all reads and writes of this leadership go through. Call it once.
     ///
     /// # Errors

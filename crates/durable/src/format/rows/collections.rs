@@ -32,6 +32,14 @@ impl Header {
         id
     }
 
+    /// The number of its rows.
+    pub(crate) fn len(self) -> u64 {
+        match self {
+            Self::Log { first, next, .. } => next.saturating_sub(first),
+            Self::Map { len, .. } => len,
+        }
+    }
+
     /// Leaves the keys that it can have. The rows of a log's dropped entries may still be there.
     pub(crate) fn clamp(self, span: &mut Span) {
         if let Self::Log { first, next, .. } = self {

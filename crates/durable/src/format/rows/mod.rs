@@ -11,11 +11,13 @@
 //! | `G`, `K` | `collections`: elements, and garbage |
 //! | `B`, `E`, `J` | `indexes` |
 //! | `U`, `V` | `streams` |
+//! | `L` | `changes`: what a turn has left for the background |
 //! | `P`, `Q` | `transactions`: prepared turns and decisions |
 //! | `X` shard time, key of a row | this module: the index of [`Expiring`] rows, without values |
 //!
 //! Numbers in keys are big-endian. A key that is followed by other fields has a two-byte length prefix.
 
+pub(crate) mod changes;
 pub(crate) mod collections;
 pub(crate) mod indexes;
 pub(crate) mod messages;
@@ -71,6 +73,7 @@ rows! {
     NamedReceipt = b'I',
     EntriesOfKey = b'J',
     Element = b'K',
+    Backfill = b'L',
     Item = b'M',
     LatestSet = b'N',
     Outgoing = b'O',

@@ -6,6 +6,7 @@
 //! | `V` stream, `/`, number | a [`StoredEvent`] event |
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use keyed::Key;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use shards::encode;
 
 use crate::catalog::{ConsumerInfo, StreamInfo};
+use crate::format::rows::changes::{StoredChange, StoredFeed};
 use crate::format::rows::{Row, Write};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -21,6 +23,9 @@ pub(crate) struct Head {
     pub(crate) first: Place,
     pub(crate) end: Place,
     pub(crate) consumers: BTreeMap<String, Consumer>,
+    /// If it is a feed of changes. It follows the head in its row.
+    #[serde(skip)]
+    pub(crate) feed: Option<StoredFeed>,
 }
 
 /// The number of an event, and the bytes of all before it.
@@ -52,6 +57,42 @@ pub(crate) struct StoredEvent {
 }
 
 impl Head {
+    /// Reverses [`write`](Self::write).
+    pub(crate) fn read(value: &[u8]) -> Option<Self> {
+        let (head, trailer): (Self, _) = postcard::take_from_bytes(value).ok()?;
+        let feed = if trailer.is_empty() { None } else { Some(postcard::from_bytes(trailer).ok()?) };
+        Some(Self { feed, ..head })
+    }
+
+    /// That of any other stream is off.
+    pub(crate) fn feed(&self) -> &StoredFeed {
+        static OFF: LazyLock<StoredFeed> = LazyLock::new(StoredFeed::default);
+        self.feed.as_ref().unwrap_or_else(|| &OFF)
+    }
+
+    pub(crate) fn feed_mut(&mut self) -> &mut StoredFeed {
+        self.feed.get_or_insert_default()
+    }
+
+    /// `None` unless it is a feed that is on.
+    pub(crate) fn epoch(&self) -> Option<u64> {
+        self.feed.as_ref()?.epoch
+    }
+
+    /// Whether a consumer has events to handle, or a scan.
+    pub(crate) fn has_work(&self, consumer: &str) -> bool {
+        self.consumers.get(consumer).is_some_and(|consumer| consumer.next < self.end)
+            || self.feed().scans.get(consumer).is_some_and(|scan| scan.stage.has_work())
+    }
+
+    /// Gives a change the next version, and returns its row.
+    pub(crate) fn append_change(&mut self, stream: &str, key: &Key, change: &StoredChange) -> Write {
+        let feed = self.feed_mut();
+        feed.version = feed.version.saturating_add(1);
+        let event = change.event(key, feed.version);
+        self.append(stream, event)
+    }
+
     /// Returns the event's row.
     pub(crate) fn append(&mut self, stream: &str, mut stored: StoredEvent) -> Write {
         let Place { number, offset } = self.end;
@@ -62,7 +103,11 @@ impl Head {
     }
 
     pub(crate) fn write(&self, stream: &str) -> Write {
-        ([Row::StreamHead.prefix(), stream.as_bytes()].concat().into(), Some(encode(self)))
+        let value = match &self.feed {
+            Some(feed) => encode(&(self, feed)),
+            None => encode(self),
+        };
+        ([Row::StreamHead.prefix(), stream.as_bytes()].concat().into(), Some(value))
     }
 
     /// The oldest event that a consumer still needs.

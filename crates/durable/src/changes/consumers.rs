@@ -1,0 +1,153 @@
+//! The scans of consumers. Each shard scans its own keys, and the last one to finish reports that the scan is complete.
+//!
+//! ```text
+//!   Scanning ──its last page──▶ Scanned ──all shards have scanned──▶ Complete ──delivered──▶ Done
+//!      ▲                           └──another is still scanning, and will ask in its turn──────▶ Done
+//!      └──from any stage: a gap, a new epoch, an operator, or a higher floor of another shard
+//! ```
+//!
+//! A shard that may have lost a deletion chooses a floor above its versions. The others adopt it, and scan too. When all have scanned,
+//! each existing key has been delivered with at least that version, so the consumer can delete whatever it has below.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use netkernel::{Responder, host};
+use shards::Broken;
+
+use super::{check_floor, not_begun, scan};
+use crate::error::Error;
+use crate::format::rows::changes::{Scan, ScanPosition, ScanStage, StoredFeed, Subject};
+use crate::format::wire::{Operation, Reply};
+use crate::leader::Leader;
+use crate::streams::Delivery;
+use crate::streams::leader::store;
+
+/// How far a consumer's scan has come when a delivery has succeeded.
+#[derive(Debug, Clone)]
+pub(crate) struct Scanned {
+    floor: u64,
+    stage: ScanStage,
+}
+
+impl Scanned {
+    /// It has no effect on a scan that has restarted meanwhile, or that an operator has moved further.
+    pub(crate) fn apply(self, feed: &mut StoredFeed, consumer: &str) {
+        let Some(scan) = feed.scans.get_mut(consumer).filter(|scan| scan.floor == self.floor) else { return };
+        scan.has_gap = false;
+        let is_ahead = match (&scan.stage, &self.stage) {
+            (ScanStage::Scanning(stored), ScanStage::Scanning(next)) => next > stored,
+            (ScanStage::Scanning(_), ScanStage::Scanned) | (ScanStage::Complete, ScanStage::Done) => true,
+            _ => false,
+        };
+        if is_ahead {
+            scan.stage = self.stage;
+        }
+    }
+}
+
+/// The next committed page of a scan that [has work](ScanStage::has_work), or its end. `version` is the feed's.
+pub(crate) async fn next_delivery(
+    leader: &Leader,
+    subject: Subject<'_>,
+    Scan { floor, stage, has_gap }: Scan,
+    (version, limit): (u64, usize),
+) -> Result<(Delivery, Scanned), Broken> {
+    let mut delivery = Delivery { has_gap, ..Delivery::default() };
+    let stage = match stage {
+        ScanStage::Scanning(from) => {
+            let next: Option<ScanPosition>;
+            (delivery.events, next) = scan::page(leader, subject, &from, (version, limit)).await?;
+            next.map_or(ScanStage::Scanned, ScanStage::Scanning)
+        }
+        ScanStage::Complete => {
+            delivery.complete = Some(floor);
+            ScanStage::Done
+        }
+        ScanStage::Scanned | ScanStage::Done => unreachable!("it has work"),
+    };
+    leader.write(Vec::new()).await;
+    Ok((delivery, Scanned { floor, stage }))
+}
+
+/// Gives the other shards the floor of a scan when it begins, and asks whether they are done when it ends.
+pub(super) async fn coordinate(leader: Arc<Leader>, name: String, consumer: String) -> Result<(), Broken> {
+    let client = &leader.node.client;
+    let mut announced = 0;
+    loop {
+        let changed = leader.scan_changed.notified();
+        let scan =
+            leader.state().streams.head(&name).and_then(|head| head.feed().scans.get(&consumer).cloned());
+        let is_due = |scan: &Scan| match scan.stage {
+            ScanStage::Scanning(_) => scan.floor > announced,
+            ScanStage::Scanned => true,
+            ScanStage::Complete | ScanStage::Done => false,
+        };
+        let Some(Scan { floor, stage, .. }) = scan.filter(is_due) else {
+            changed.await;
+            continue;
+        };
+        // Of two shards that finish at once, at least one then sees that the other has.
+        leader.write(Vec::new()).await;
+        let ask = Operation::ScanFeed { feed: name.clone(), consumer: consumer.clone(), floor: Some(floor) };
+        let Ok(answers) = client.ask_all::<bool>(&ask, client.deadline(None)).await else {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            continue;
+        };
+        announced = floor;
+        if stage == ScanStage::Scanned {
+            leader.room().await;
+            conclude(&leader, (&name, &consumer), floor, answers.iter().all(|(_, is_scanned)| *is_scanned));
+        }
+    }
+}
+
+fn conclude(leader: &Leader, (name, consumer): (&str, &str), floor: u64, is_complete: bool) {
+    let state = &mut *leader.state();
+    let mut head = state.streams.head(name).cloned().expect("a stream stays");
+    let Some(scan) = head.feed_mut().scans.get_mut(consumer).filter(|scan| scan.floor == floor) else {
+        return;
+    };
+    assert_eq!(scan.stage, ScanStage::Scanned, "only a higher floor takes a scan back");
+    scan.stage = if is_complete { ScanStage::Complete } else { ScanStage::Done };
+    if is_complete {
+        host::reached("the scan of a feed is complete");
+        tracing::info!(feed = name, consumer, "a consumer has received all existing keys");
+    }
+    store(leader, state, name, head, Vec::new());
+}
+
+/// Begins a scan with another shard's floor, or without one for an operator. Answers whether this shard has finished it.
+pub(crate) fn answer(
+    leader: &Leader,
+    (name, consumer): (&str, &str),
+    floor: Option<u64>,
+    responder: Responder,
+) {
+    let mut locked = leader.state();
+    let state = &mut *locked;
+    let Some(mut head) = state.streams.head(name).filter(|head| head.epoch().is_some()).cloned() else {
+        drop(locked);
+        return Reply::Failed(not_begun(leader, name)).send(responder);
+    };
+    if let Err(error) = check_floor(floor.unwrap_or(0)) {
+        return Reply::Failed(error).send(responder);
+    }
+    if !head.consumers.contains_key(consumer) {
+        let error = Error::invalid(format_args!("the feed `{name}` has no consumer `{consumer}`"));
+        return Reply::Failed(error).send(responder);
+    }
+    let feed = head.feed_mut();
+    let before = feed.scans.get(consumer).map(|scan| scan.floor);
+    let scan = match floor {
+        Some(floor) => feed.scan_from(consumer, floor),
+        None => feed.rescan(consumer),
+    };
+    let is_scanned = !matches!(scan.stage, ScanStage::Scanning(_));
+    if before != Some(scan.floor) {
+        store(leader, state, name, head, Vec::new());
+    }
+    leader.reply(state, responder, Reply::done(&is_scanned));
+}
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);

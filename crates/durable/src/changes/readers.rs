@@ -1,0 +1,119 @@
+//! Answers the outside readers of a feed. Each keeps its own positions, and coordinates its own scan.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use netkernel::{Responder, host};
+use shards::Broken;
+use shards::rows::Span;
+
+use super::{backfill, check_floor, not_begun, scan};
+use crate::error::Error;
+use crate::format::rows::changes::{ScanPosition, Subject};
+use crate::format::rows::streams::{Head, event};
+use crate::format::wire::{FeedPage, FeedRead, Position, Reply};
+use crate::leader::reads::{self, Found};
+use crate::leader::{Cached, Leader, State};
+use crate::streams::leader::{BATCH_EVENTS, store};
+
+pub(crate) async fn answer(
+    leader: Arc<Leader>,
+    name: String,
+    read: FeedRead,
+    responder: Responder,
+) -> Result<(), Broken> {
+    let is_on = leader.state().streams.head(&name).is_some_and(|head| head.epoch().is_some());
+    let reply = match (Subject::of(&name), read) {
+        _ if leader.term.is_read_only => Reply::Failed(Error::read_only()),
+        (Some(_), FeedRead::Events { from, waits }) if is_on => {
+            return events(&leader, &name, from, waits, responder).await;
+        }
+        (Some(subject), FeedRead::Scan { floor, from }) if is_on => {
+            return page(&leader, (&name, subject), floor, &from, responder).await;
+        }
+        // The next leader may have it.
+        _ => Reply::Retry { leader: None, cause: not_begun(&leader, &name) },
+    };
+    reply.send(responder);
+    Ok(())
+}
+
+async fn events(
+    leader: &Arc<Leader>,
+    name: &str,
+    from: Option<Position>,
+    waits: bool,
+    responder: Responder,
+) -> Result<(), Broken> {
+    let find = |state: &State, cached: &Cached<'_>| {
+        let head = state.streams.head(name).expect("a stream stays");
+        let Some(epoch) = head.epoch() else {
+            return Ok(Some(Found::Now(Reply::retry("a build without the feed has turned it off"))));
+        };
+        let is_kept = |from: &Position| (head.first.number..=head.end.number).contains(&from.number);
+        let Some(Position { number, .. }) = from.filter(|from| from.log == epoch && is_kept(from)) else {
+            return Ok(Some(Found::Now(restart(head, epoch))));
+        };
+        let count = (head.end.number - number).min(BATCH_EVENTS.get() as u64);
+        if count == 0 && waits {
+            return Ok(None);
+        }
+        let is_last = count == 0 && !backfill::is_pending(cached)?;
+        let span = Span::new(event(name, number), event(name, number + count));
+        let (leader, name, backlog) = (Arc::clone(leader), name.to_owned(), head.end.number - number);
+        Ok(Some(Found::dense(state, span, count, move |values| {
+            reply_with(&leader, &name, &values, backlog, is_last)
+        })))
+    };
+    let none = Reply::done(&FeedPage::Events { events: Vec::new(), backlog: 0, is_last: false });
+    reads::await_rows(leader, &leader.stream_changed, find, none, responder).await
+}
+
+fn restart(head: &Head, epoch: u64) -> Reply {
+    host::reached("a reader of a feed begins a scan");
+    let position = Position { log: epoch, number: head.end.number };
+    // A deletion that the reader has missed has a higher version than the state that it still has.
+    Reply::done(&FeedPage::Restart { position, floor: head.feed().version })
+}
+
+fn reply_with(leader: &Leader, name: &str, values: &[Bytes], backlog: u64, is_last: bool) -> Reply {
+    let events: Result<Vec<_>, _> = values.iter().map(|value| leader.term.health.decode(value)).collect();
+    let (Ok(mut events), Some(subject)) = (events, Subject::of(name)) else {
+        return Reply::retry("the files of the shard's leader are damaged");
+    };
+    scan::upgrade(leader, subject, &mut events);
+    Reply::done(&FeedPage::Events { backlog: backlog - events.len() as u64, events, is_last })
+}
+
+async fn page(
+    leader: &Leader,
+    (name, subject): (&str, Subject<'_>),
+    floor: u64,
+    from: &ScanPosition,
+    responder: Responder,
+) -> Result<(), Broken> {
+    if let Err(error) = check_floor(floor) {
+        Reply::Failed(error).send(responder);
+        return Ok(());
+    }
+    let _place = leader.running_reads.acquire().await;
+    leader.room().await;
+    let version = raise(leader, name, floor);
+    let (mut events, next) = scan::page(leader, subject, from, (version, BATCH_EVENTS.get())).await?;
+    scan::upgrade(leader, subject, &mut events);
+    leader.reply(&mut leader.state(), responder, Reply::done(&FeedPage::Scan { events, next }));
+    Ok(())
+}
+
+/// The version of a feed, which is at least `floor` from now on.
+fn raise(leader: &Leader, name: &str, floor: u64) -> u64 {
+    let state = &mut *leader.state();
+    let head = state.streams.head(name).expect("a stream stays");
+    let version = head.feed().version;
+    if version < floor {
+        let mut head = head.clone();
+        head.feed_mut().version = floor;
+        store(leader, state, name, head, Vec::new());
+    }
+    version.max(floor)
+}

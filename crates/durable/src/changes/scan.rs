@@ -1,0 +1,79 @@
+//! Reads the existing keys of a feed as changes, and gives old states the type of this build.
+
+use bytes::Bytes;
+use shards::rows::{BATCH_BYTES_MAX, Span};
+use shards::{Broken, encode};
+use values::cbor::Form;
+
+use super::{header_in, rows_of};
+use crate::format::encoding::ordered;
+use crate::format::rows::changes::{ScanPosition, StoredChange, Subject};
+use crate::format::rows::streams::StoredEvent;
+use crate::format::rows::turns::{parse_state, state as state_row};
+use crate::format::rows::{self, Expiring};
+use crate::leader::Leader;
+
+/// The next states or rows, and where to continue. They may not be committed yet.
+///
+/// `version` is the feed's from before this call. So whatever changes during it also gets an event with a higher one.
+pub(super) async fn page(
+    leader: &Leader,
+    subject: Subject<'_>,
+    from: &ScanPosition,
+    (version, limit): (u64, usize),
+) -> Result<(Vec<StoredEvent>, Option<ScanPosition>), Broken> {
+    let prefix = state_row(&format!("{}/", subject.kind));
+    let span = Span::new(ordered::joined(&prefix, &from.name), rows::end_of(&prefix));
+    let reading = leader.state().gate.read(span, limit);
+    let states = reading.page().await?;
+    let position = |state: &Bytes, row| ScanPosition { name: state.slice(prefix.len()..), row };
+    let (mut events, mut bytes) = (Vec::new(), 0);
+    for (state, value) in states.rows {
+        let key = leader.term.health.parsed(parse_state(&state))?;
+        let Some(field) = subject.field else {
+            events.push(StoredChange::State(value).event(&key, version));
+            continue;
+        };
+        let Some(header) = header_in(&value, field).filter(|header| header.len() > 0) else { continue };
+        if events.len() >= limit || bytes >= BATCH_BYTES_MAX {
+            return Ok((events, Some(position(&state, Bytes::new()))));
+        }
+        let mut span = ordered::all();
+        if key.name().as_bytes() == from.name {
+            span.from = from.row.clone();
+        }
+        let (span, before_keys) = rows_of(&key, header, span);
+        if span.is_empty() {
+            continue;
+        }
+        let reading = leader.state().gate.read(span, limit - events.len());
+        let page = rows::without_prefix(reading.page().await?, &before_keys);
+        for (row, value) in page.rows {
+            bytes += row.len() + value.len();
+            events.push(StoredChange::Set { row, value }.event(&key, version));
+        }
+        if let Some(row) = page.next {
+            return Ok((events, Some(position(&state, row))));
+        }
+    }
+    let next = states.next.filter(|next| next.starts_with(&prefix));
+    Ok((events, next.map(|next| position(&next, Bytes::new()))))
+}
+
+/// Converts the states of earlier versions, and those without field names. A reader has only the present type, or none.
+pub(crate) fn upgrade(leader: &Leader, subject: Subject<'_>, events: &mut [StoredEvent]) {
+    let (None, Ok(kind)) = (subject.field, leader.node.kind(subject.kind)) else { return };
+    let system = &leader.node.system;
+    for event in events {
+        let state =
+            postcard::from_bytes(&event.value).ok().and_then(|change| StoredChange::into_state(change).ok());
+        let Some(state) = state.filter(|state| !kind.is_current(state)) else { continue };
+        let mut converted = [Form::Readable, Form::Compact]
+            .into_iter()
+            .filter_map(|form| kind.to_current(system, &state, form));
+        // Otherwise the reader reports it.
+        if let Some(value) = converted.next() {
+            event.value = encode(&StoredChange::State(encode(&Expiring { expires_ms: None, value })));
+        }
+    }
+}

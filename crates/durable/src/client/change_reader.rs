@@ -1,0 +1,351 @@
+//! Reading a feed of changes from outside, with a cursor that the reader keeps.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use shards::{Children, Route, ShardId, ShardMap, encode};
+use tokio::task::JoinSet;
+use values::stored::Value;
+
+use super::caller::Caller;
+use super::changes::{ChangeBatch, Changed, Decode, RowChange, decode_row, decode_untyped};
+use super::positions::Positions;
+use crate::client::{Client, POLL_TIMEOUT};
+use crate::error::Error;
+use crate::format::rows::changes::{ScanPosition, Subject};
+use crate::format::rows::streams::StoredEvent;
+use crate::format::wire::{FeedPage, FeedRead, Operation, Position};
+use crate::format::{cursor, encoding};
+
+/// The changes of a kind or a collection, from `get` with its [`Changes`](crate::names::Changes). It begins with all existing keys.
+///
+/// The store does not know the reader, so it keeps no change for it. A reader that has missed some gets all keys again.
+#[must_use = "nothing is read until `next` is awaited"]
+pub struct ChangeReader<T> {
+    pages: Pages,
+    decode: Decode<T>,
+    /// The errors of a page that was read, and then its batch.
+    results: VecDeque<Result<ChangeBatch<T>, Error>>,
+    /// It passes a page only when all its results are returned.
+    cursor: Option<String>,
+}
+
+/// The part of a reader that does not depend on its type.
+struct Pages {
+    client: Arc<Client>,
+    feed: String,
+    /// The cursor to begin at.
+    start: Option<String>,
+    /// `None` before the first read.
+    shards: Option<Positions<ShardProgress>>,
+    scan: ScanProgress,
+    /// The shards that are being asked, each with the number of the call that has asked it.
+    polls: JoinSet<(Route, u64, Result<FeedPage, Error>)>,
+    polled: BTreeSet<ShardId>,
+    /// Whether the leaders hold those requests until they have a change.
+    polls_wait: bool,
+    calls: u64,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct ShardProgress {
+    /// `None` until the shard has named one.
+    position: Option<Position>,
+    /// `None` when its scan has ended.
+    scan: Option<ScanPosition>,
+    /// Its events are nearly read, so its scan is next.
+    #[serde(skip)]
+    is_scan_due: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+struct ScanProgress {
+    /// The highest that any shard has asked for.
+    floor: u64,
+    /// The caller knows that the scan with this floor is complete.
+    is_reported: bool,
+    /// The caller has yet to learn that it has missed changes.
+    has_gap: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Cursor {
+    store: u64,
+    children: Children,
+    shards: Vec<ShardProgress>,
+    scan: ScanProgress,
+}
+
+/// A batch before it is decoded.
+struct Page {
+    events: Vec<StoredEvent>,
+    complete: Option<u64>,
+    has_gap: bool,
+}
+
+impl Caller {
+    /// Reads the changes of a kind's states without their type.
+    ///
+    /// This is for a name that is known only at run time. Otherwise use [`get`](Self::get) with [`Changes`](crate::names::Changes).
+    pub fn changes(&self, kind: &str) -> ChangeReader<Value> {
+        ChangeReader::new(Arc::clone(&self.0), Subject { kind, field: None }, decode_untyped)
+    }
+
+    /// Like [`changes`](Self::changes), for the collection in a field.
+    pub fn row_changes(&self, kind: &str, field: &str) -> ChangeReader<RowChange<Value, Value>> {
+        ChangeReader::new(Arc::clone(&self.0), Subject { kind, field: Some(field) }, decode_row)
+    }
+
+    /// Has a consumer get all keys again, for example because its mirror was lost. `feed` is the
+    /// [name](crate::names::Changes::name) of its changes. It returns when the scan has begun.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] without such a consumer, or [`Error::Unavailable`]. The scan may have begun, and it is safe to repeat.
+    pub async fn rescan(&self, feed: &str, consumer: &str) -> Result<(), Error> {
+        let scan = Operation::ScanFeed { feed: feed.to_owned(), consumer: consumer.to_owned(), floor: None };
+        self.0.ask_all::<bool>(&scan, self.0.deadline(None)).await.map(drop)
+    }
+}
+
+impl<T> ChangeReader<T> {
+    pub(crate) fn new(client: Arc<Client>, subject: Subject<'_>, decode: Decode<T>) -> Self {
+        Self {
+            pages: Pages::new(client, subject.stream(), None),
+            decode,
+            results: VecDeque::new(),
+            cursor: None,
+        }
+    }
+
+    /// Begins after the batch of a [`cursor`](Self::cursor). That of another feed fails as [`Error::Invalid`]. With that of another
+    /// store, as after a restore, the reader gets all keys again.
+    pub fn after(self, cursor: &str) -> Self {
+        let cursor = Some(cursor.to_owned());
+        let pages = Pages::new(self.pages.client, self.pages.feed, cursor.clone());
+        Self { pages, decode: self.decode, results: VecDeque::new(), cursor }
+    }
+
+    /// An opaque text for [`after`](Self::after), which is safe in a URL. Store it after its batch. `None` before the first read.
+    #[must_use]
+    pub fn cursor(&self) -> Option<String> {
+        self.cursor.clone()
+    }
+
+    /// Waits for the next batch. It is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// The next call continues after each of these:
+    ///
+    /// - [`Error::UnreadableState`]: a change is no `T`, and is skipped. The log has its key and the reason.
+    /// - [`Error::Unavailable`] or [`Error::Overloaded`]. It continues at the same place.
+    ///
+    /// [`Error::Invalid`] for a wrong cursor, or a feed that the leaders have not declared.
+    pub async fn next(&mut self) -> Result<ChangeBatch<T>, Error> {
+        Ok(self.read(true).await?.expect("it has waited"))
+    }
+
+    /// Like [`next`](Self::next), but returns `None` instead of waiting. The reader then has all that was acknowledged before this call.
+    ///
+    /// # Errors
+    ///
+    /// As for `next`.
+    pub async fn next_stored(&mut self) -> Result<Option<ChangeBatch<T>>, Error> {
+        self.read(false).await
+    }
+
+    async fn read(&mut self, waits: bool) -> Result<Option<ChangeBatch<T>>, Error> {
+        if self.results.is_empty()
+            && let Some(page) = self.pages.next(waits).await?
+        {
+            self.decode(page);
+        }
+        let result = self.results.pop_front();
+        if self.results.is_empty() {
+            self.cursor = self.pages.cursor();
+        }
+        result.transpose()
+    }
+
+    fn decode(&mut self, Page { events, complete, has_gap }: Page) {
+        let mut changes = Vec::new();
+        for event in &events {
+            match Changed::decode(&self.pages.client.system, event, self.decode) {
+                Ok(change) => changes.push(change),
+                Err(reason) => {
+                    tracing::warn!(feed = self.pages.feed, reason, "a reader of a feed skips a change");
+                    self.results.push_back(Err(encoding::unreadable::<T>()));
+                }
+            }
+        }
+        self.results.push_back(Ok(ChangeBatch { changes, complete, has_gap }));
+    }
+}
+
+impl Pages {
+    fn new(client: Arc<Client>, feed: String, start: Option<String>) -> Self {
+        Self {
+            client,
+            feed,
+            start,
+            shards: None,
+            scan: ScanProgress::default(),
+            polls: JoinSet::new(),
+            polled: BTreeSet::new(),
+            polls_wait: false,
+            calls: 0,
+        }
+    }
+
+    fn cursor(&self) -> Option<String> {
+        let Some(Positions { shards, positions }) = &self.shards else { return self.start.clone() };
+        let (store, children) = (shards.store().id, shards.children());
+        let place = Cursor { store, children, shards: positions.clone(), scan: self.scan };
+        Some(cursor::write(&encode(&place), &self.feed))
+    }
+
+    /// `None` if it does not wait, and no shard has anything.
+    async fn next(&mut self, waits: bool) -> Result<Option<Page>, Error> {
+        self.calls += 1;
+        if self.polls_wait != waits {
+            self.end_polls();
+            self.polls_wait = waits;
+        }
+        let mut exhausted = BTreeSet::new();
+        loop {
+            let shards = self.follow_shards().await?;
+            if self.is_complete() {
+                self.scan.is_reported = true;
+                return Ok(Some(self.page(Vec::new(), Some(self.scan.floor))));
+            }
+            for route in shards.routes().filter(|route| !exhausted.contains(route)) {
+                self.poll(route);
+            }
+            let Some(polled) = self.polls.join_next().await else { return Ok(None) };
+            let (route, call, answer) =
+                polled.map_err(|_| Error::unavailable("the runtime is shutting down"))?;
+            self.polled.remove(&route.shard);
+            let events = match answer {
+                Ok(FeedPage::Restart { position, floor }) => {
+                    self.restart(route.shard, position, floor);
+                    exhausted.clear();
+                    continue;
+                }
+                Ok(FeedPage::Events { events, backlog, is_last }) => {
+                    let shard = self.shard(route.shard);
+                    if let Some(position) = &mut shard.position {
+                        position.number = position.number.saturating_add(events.len() as u64);
+                    }
+                    shard.is_scan_due = backlog == 0;
+                    if is_last && !waits && shard.scan.is_none() && call == self.calls {
+                        exhausted.insert(route);
+                    }
+                    events
+                }
+                Ok(FeedPage::Scan { events, next }) => {
+                    let shard = self.shard(route.shard);
+                    (shard.scan, shard.is_scan_due) = (next, false);
+                    events
+                }
+                Err(_) if self.client.router.is_outdated(route) => continue,
+                Err(error) => return Err(error),
+            };
+            let shards = self.shards.as_ref().expect("it has followed the shards");
+            let events =
+                Vec::from_iter(events.into_iter().filter(|event| shards.belongs_to(route.shard, event)));
+            if !events.is_empty() {
+                return Ok(Some(self.page(events, None)));
+            }
+        }
+    }
+
+    fn page(&mut self, events: Vec<StoredEvent>, complete: Option<u64>) -> Page {
+        Page { events, complete, has_gap: std::mem::take(&mut self.scan.has_gap) }
+    }
+
+    fn is_complete(&self) -> bool {
+        let Some(Positions { shards, positions }) = &self.shards else { return false };
+        let mut all = shards.routes().map(|route| &positions[usize::from(route.shard)]);
+        !self.scan.is_reported && all.all(|shard| shard.position.is_some() && shard.scan.is_none())
+    }
+
+    /// A shard has no events for the reader's position. Its deletions since then show only if all shards scan with its floor.
+    fn restart(&mut self, shard: ShardId, position: Position, floor: u64) {
+        self.scan.has_gap |= self.shard(shard).position.replace(position).is_some();
+        self.shard(shard).scan = Some(ScanPosition::default());
+        self.scan.is_reported = false;
+        if floor > self.scan.floor {
+            self.scan.floor = floor;
+            self.end_polls();
+            for other in self.shards.iter_mut().flat_map(|shards| &mut shards.positions) {
+                other.scan = Some(ScanPosition::default());
+            }
+        }
+    }
+
+    /// Asks a shard for its next page, unless it is being asked.
+    fn poll(&mut self, route: Route) {
+        if !self.polled.insert(route.shard) {
+            return;
+        }
+        let ShardProgress { position, scan, is_scan_due } = self.shard(route.shard).clone();
+        let waits = self.polls_wait && position.is_some() && scan.is_none();
+        let read = match scan.filter(|_| is_scan_due && position.is_some()) {
+            Some(from) => FeedRead::Scan { floor: self.scan.floor, from },
+            None => FeedRead::Events { from: position, waits },
+        };
+        let (client, call) = (Arc::clone(&self.client), self.calls);
+        let read = Operation::ReadFeed { feed: self.feed.clone(), read };
+        let deadline = client.deadline(waits.then_some(POLL_TIMEOUT));
+        self.polls.spawn(async move { (route, call, client.ask(route, &read, deadline).await) });
+    }
+
+    fn end_polls(&mut self) {
+        (self.polls, self.polled) = Default::default();
+    }
+
+    fn shard(&mut self, shard: ShardId) -> &mut ShardProgress {
+        self.shards.as_mut().expect("it has followed the shards").of(shard)
+    }
+
+    /// The shards to read. After a restore, or a recovery that has undone a split, no position is valid any more.
+    async fn follow_shards(&mut self) -> Result<ShardMap, Error> {
+        let newest = self.client.shards(self.client.deadline(None)).await?;
+        let mut is_valid = true;
+        if self.shards.is_none() {
+            let mut shards = Positions::new(newest.store());
+            if let Some(start) = &self.start {
+                let stored: Cursor =
+                    postcard::from_bytes(&cursor::parse(start, &self.feed)?).map_err(Error::invalid)?;
+                is_valid = stored.store == newest.store().id;
+                shards.shards.merge(stored.children);
+                (shards.positions, self.scan) = (stored.shards, stored.scan);
+            }
+            self.shards = Some(shards);
+        }
+        let shards = self.shards.as_mut().expect("it was just set");
+        let is_undone = |route: Route| self.client.router.is_undone(route.store, route.shard, None);
+        let was_undone =
+            shards.shards.routes().any(|route| !newest.contains(route.shard) && is_undone(route));
+        is_valid &= shards.shards.store() == newest.store() && !was_undone;
+        if !is_valid {
+            *shards = Positions::new(newest.store());
+            self.scan = ScanProgress { has_gap: true, ..ScanProgress::default() };
+        }
+        let has_split = shards.follow(&newest);
+        let shards = shards.shards;
+        if has_split || !is_valid {
+            self.end_polls();
+        }
+        Ok(shards)
+    }
+}
+
+impl<T> fmt::Debug for ChangeReader<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("ChangeReader").field("feed", &self.pages.feed).finish_non_exhaustive()
+    }
+}
