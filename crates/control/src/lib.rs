@@ -59,7 +59,7 @@ pub use protocol::durable::{
 pub use protocol::durable_data::{
     ConsumerInfo, DeleteKeys, DeletePrefix, DurableKindInfo, EventInfo, EventPage, FollowLog, IndexInfo,
     KeyPage, ListDurableKeys, LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream,
-    RemoveConsumer, RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
+    RemoveConsumer, RescanFeed, RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
 };
 pub use protocol::durable_past::{
     ArchiveSwitched, DifferenceInfo, KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey,

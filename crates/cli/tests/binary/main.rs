@@ -12,6 +12,7 @@ mod demo;
 mod disk;
 mod doctor;
 mod durable;
+mod durable_changes;
 mod durable_data;
 #[cfg(target_os = "linux")]
 mod durable_faults;

@@ -257,6 +257,16 @@ pub struct SkipEvent {
     pub event: String,
 }
 
+/// Has the consumer of a feed of changes get all keys again. The answer comes when that scan has begun.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct RescanFeed {
+    /// The feed's stream.
+    pub feed: String,
+    /// The consumer.
+    pub consumer: String,
+}
+
 /// Deletes keys with all their data. The answer is how many of them had a state. After a failure it is safe to repeat.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -282,5 +292,5 @@ pub const PAGE_ITEMS_MAX: u32 = 10_000;
 
 growing!(ReadCatalog, StoreCatalog, DurableKindInfo, IndexInfo, StreamInfo, ConsumerInfo);
 growing!(ListDurableKeys, KeyPage, ReadRows, QueryIndex, Selection, RowPage);
-growing!(FollowLog, LogPage, ReadStream, EventPage, EventInfo, RemoveConsumer, SkipEvent);
+growing!(FollowLog, LogPage, ReadStream, EventPage, EventInfo, RemoveConsumer, RescanFeed, SkipEvent);
 growing!(DeleteKeys, DeletePrefix);

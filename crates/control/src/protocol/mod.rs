@@ -50,7 +50,7 @@ use self::durable::{
 };
 use self::durable_data::{
     DeleteKeys, DeletePrefix, EventPage, FollowLog, KeyPage, ListDurableKeys, LogPage, QueryIndex,
-    ReadCatalog, ReadRows, ReadStream, RemoveConsumer, RowPage, SkipEvent, StoreCatalog,
+    ReadCatalog, ReadRows, ReadStream, RemoveConsumer, RescanFeed, RowPage, SkipEvent, StoreCatalog,
 };
 use self::durable_past::{
     ArchiveSwitched, KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey, SwitchArchive,
@@ -195,6 +195,7 @@ commands! {
     "durable-events" ReadStream => EventPage,
     "durable-remove-consumer" RemoveConsumer => (),
     "durable-skip-event" SkipEvent => bool,
+    "durable-rescan" RescanFeed => (),
     "durable-delete" DeleteKeys => u64,
     "durable-delete-prefix" DeletePrefix => u64,
     "durable-past-key" ReadPastKey => PastKeyInfo,

@@ -284,6 +284,7 @@ fn built_in() -> Commands {
     commands.lacks::<crate::ReadStream>("durable");
     commands.lacks::<crate::RemoveConsumer>("durable");
     commands.lacks::<crate::SkipEvent>("durable");
+    commands.lacks::<crate::RescanFeed>("durable");
     commands.lacks::<crate::DeleteKeys>("durable");
     commands.lacks::<crate::DeletePrefix>("durable");
     commands.lacks::<crate::ReadPastKey>("durable");

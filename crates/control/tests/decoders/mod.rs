@@ -19,7 +19,7 @@ pub(crate) fn values(bytes: &[u8]) -> bool {
         | any!(ReadCatalog ListDurableKeys ReadRows FollowLog ReadStream QueryIndex Atomically)
         | any!(ListRuns ShowRun ChangeRun AwaitRun CheckWorkflows)
         | any!(DeletePrefix ChangeRunsOnce)
-        | any!(SkipEvent DeleteKeys ResumeRun FindRuns ChangeRuns CountRuns OperateQueue)
+        | any!(SkipEvent RescanFeed DeleteKeys ResumeRun FindRuns ChangeRuns CountRuns OperateQueue)
 }
 
 /// A decoded value must encode to bytes that decode to it again.

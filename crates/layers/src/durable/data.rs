@@ -9,7 +9,7 @@ use control::server::Commands;
 use control::{
     ConsumerInfo, DurableKindInfo, EventInfo, EventPage, Failure, FollowLog, IndexInfo, KeyPage,
     ListDurableKeys, LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream, RemoveConsumer,
-    RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
+    RescanFeed, RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
 };
 use durable::{Catalog, Error, Event, Follower, JsonBounds, Query, ToolQuery, Value};
 use serde::de::DeserializeOwned;
@@ -28,6 +28,7 @@ impl DurableLayer {
         commands.add(self, Self::read_stream);
         commands.add(self, Self::remove_consumer);
         commands.add(self, Self::skip_event);
+        commands.add(self, Self::rescan);
     }
 
     async fn list_keys(self: Arc<Self>, command: ListDurableKeys) -> Result<KeyPage, Failure> {
@@ -129,6 +130,11 @@ impl DurableLayer {
         let RemoveConsumer { stream, consumer } = command;
         names::check_consumer(&self.catalog().await?, &stream, &consumer)?;
         self.service.caller().remove_consumer(&stream, &consumer).await.map(drop).map_err(failure)
+    }
+
+    async fn rescan(self: Arc<Self>, RescanFeed { feed, consumer }: RescanFeed) -> Result<(), Failure> {
+        names::check_consumer(&self.catalog().await?, &feed, &consumer)?;
+        self.service.caller().rescan(&feed, &consumer).await.map_err(failure)
     }
 
     async fn skip_event(self: Arc<Self>, command: SkipEvent) -> Result<bool, Failure> {

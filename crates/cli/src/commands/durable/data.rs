@@ -62,6 +62,13 @@ pub(super) enum Data {
         /// The event's id, which `clusterluck doctor` shows
         event: String,
     },
+    /// Let the consumer of a feed of changes get all keys again, for example after its mirror was lost
+    Rescan {
+        /// The feed, such as `invoices/changes`
+        feed: String,
+        /// The consumer
+        consumer: String,
+    },
 }
 
 /// A map or a log.
@@ -139,6 +146,11 @@ impl Data {
                 let is_skipped = ask(session, control::SkipEvent { stream, consumer, event }).await?;
                 ensure!(is_skipped, "nothing was skipped: that is not the consumer's next event");
                 Ok(Answer::new(documents::Skipped { skipped: true }, text))
+            }
+            Self::Rescan { feed, consumer } => {
+                let text = printable(&format!("`{consumer}` gets all keys of `{feed}` again"));
+                ask(session, control::RescanFeed { feed, consumer }).await?;
+                Ok(Answer::new(documents::Rescanning { rescanning: true }, text))
             }
             Self::RemoveConsumer { stream, consumer, .. } => {
                 let text = printable(&format!("removed the consumer `{consumer}` of `{stream}`"));

@@ -327,6 +327,7 @@ document! {
     struct Ended { ended: bool as [true] }
     struct Removed { removed: bool as [true] }
     struct Skipped { skipped: bool as [true] }
+    struct Rescanning { rescanning: bool as [true] }
     /// durable delete
     struct Deleted {
         /// The keys that had a state.
