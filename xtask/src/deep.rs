@@ -41,6 +41,8 @@ enum Kind {
     StoreVersion,
     /// Backups, `terminate`, schedules, retention, and streams that drop events
     Upkeep,
+    /// Feeds of changes: mirrors that must end equal to the store, also after a restore
+    Changes,
     /// Continuous backup to a failing archive, and the stores that are restored from it
     Archive,
     /// Queues, resumes, rewinds and deletions of runs under faults
@@ -121,6 +123,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::Workers => world::run(root, "workers", limit, seed, seeds)?,
         Kind::Operations => world::run(root, "operations", limit, seed, seeds)?,
         Kind::Upkeep => world::run(root, "upkeep", limit, seed, seeds)?,
+        Kind::Changes => world::run(root, "changes", limit, seed, seeds)?,
         Kind::Archive => world::run(root, "archive", limit, seed, seeds)?,
         Kind::Collections => world::run(root, "collections", limit, seed, seeds)?,
         Kind::Transactions => world::run(root, "transactions", limit, seed, seeds)?,

@@ -10,13 +10,16 @@ use clusterluck::sim::{self, Fault, Faults, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, Client, client};
 
 use crate::health::{check_due_items, check_healing, check_rebuilds, unhealthy};
-use crate::{archive, bank, collections, fleet, operations, transactions, upkeep, workers, workflows};
+use crate::{
+    archive, bank, changes, collections, fleet, operations, transactions, upkeep, workers, workflows,
+};
 
-pub const STORIES: [Story; 11] = [
+pub const STORIES: [Story; 12] = [
     archive::STORY,
     bank::STORY,
     bank::FACTOR,
     bank::UPGRADE,
+    changes::STORY,
     collections::STORY,
     fleet::STORY,
     operations::STORY,

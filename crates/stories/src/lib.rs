@@ -11,6 +11,7 @@
 
 pub mod archive;
 pub mod bank;
+pub mod changes;
 pub mod collections;
 pub mod fleet;
 pub mod harness;

@@ -5,6 +5,7 @@ mod archive;
 mod audits;
 mod backups;
 mod bank;
+mod changes;
 mod collections;
 mod fleet;
 mod layers;

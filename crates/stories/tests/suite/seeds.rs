@@ -2,7 +2,7 @@
 
 use clusterluck::sim::{Fault, Faults, SECOND, Summary};
 use stories::harness::{SPLITTING_SEED, Stage, Story, app, open};
-use stories::{archive, bank, collections, operations, transactions, upkeep, workers, workflows};
+use stories::{archive, bank, changes, collections, operations, transactions, upkeep, workers, workflows};
 
 /// A failure is not minimised, which would take minutes. The program `world` does that.
 #[track_caller]
@@ -69,6 +69,12 @@ fn the_bank_keeps_every_promise_while_its_replication_factor_or_its_version_chan
 fn collections_indexes_and_streams_keep_every_promise() {
     let summary = under_every_fault(collections::STORY, SEED);
     assert!(summary.operations > tier::pick!(10, 100) + summary.failed_operations, "{summary}");
+}
+
+#[tier::slow]
+#[test]
+fn mirrors_of_feeds_end_equal_to_the_store_and_to_a_restored_one() {
+    assert_eq!(under_every_fault(changes::STORY, SPLITTING_SEED).unreached(), [""; 0]);
 }
 
 #[test]
