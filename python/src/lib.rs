@@ -11,7 +11,8 @@
 //! | `state` | how such a state is stored and indexed |
 //! | `ordering` | decimals and times as keys of maps and indexes |
 //! | `rows` | its collections, in a turn |
-//! | `store` | calls to durable servers; registers, collections, indexes and streams from outside |
+//! | `changes` | the feeds of their changes, for consumers and readers |
+//! | `store` | calls to durable servers; registers, collections, indexes, streams and feeds from outside |
 //! | `transactions` | transactions over them |
 //! | `workflows` | the runs of workflows that Rust nodes execute |
 //! | `worker` | a worker for their tasks |
@@ -27,6 +28,7 @@
 #![expect(clippy::semicolon_if_nothing_returned, reason = "some files are older than this lint")]
 
 mod calls;
+mod changes;
 mod durable;
 mod environment;
 mod host;

@@ -26,7 +26,7 @@ use crate::errors::Error;
 use crate::host::{self, Host};
 use crate::serving::{Object, Queue, Served, Turn, Work};
 use crate::tables::Table;
-use crate::{durable, keyed, logs, rows};
+use crate::{changes, durable, keyed, logs, rows};
 
 /// A client or a node.
 #[pyclass(frozen, module = "clusterluck._native")]
@@ -231,11 +231,23 @@ impl Peer {
 
     /// Runs a kind of durable servers. It opens the store if that is not open yet.
     #[expect(deprecated, reason = "Python has no constants for its names")]
-    fn serve_durable(&self, py: Python<'_>, kind: &str, settings: durable::Settings) -> PyResult<()> {
+    fn serve_durable(
+        &self,
+        py: Python<'_>,
+        kind: &str,
+        settings: durable::Settings,
+        feeds: Vec<changes::Settings>,
+    ) -> PyResult<()> {
         let (shared, cluster) = self.node()?;
         let how = durable::kind(&shared.queue, cluster.durable().caller(), kind, settings)?;
+        let feeds = feeds.iter().map(|feed| changes::Declaration::new(&shared.queue, kind, feed));
+        let feeds = feeds.collect::<PyResult<Vec<_>>>()?;
         shared.host.wait(py, async {
             let store = cluster.durable().open_late().await.map_err(failed)?;
+            // A turn that runs before its feed is declared would turn the feed off.
+            for feed in feeds {
+                feed.declare(&store, kind).map_err(failed)?;
+            }
             store.spawn(kind, how).map(drop).map_err(failed)
         })?
     }

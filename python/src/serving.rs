@@ -26,7 +26,7 @@ pub(crate) type Answer = Result<String, JsonFailure>;
 /// A job for Python.
 #[pyclass(frozen, module = "clusterluck._native")]
 pub(crate) struct Work {
-    /// `call`, `cast`, `begin`, `save`, `rest`, `merge`, `turn`, `check`, `task` or `log`.
+    /// `call`, `cast`, `begin`, `save`, `rest`, `merge`, `turn`, `check`, `consume`, `task` or `log`.
     #[pyo3(get)]
     verb: &'static str,
     /// The number of the Python object that it is for, or the level of what is logged.
@@ -38,7 +38,7 @@ pub(crate) struct Work {
     /// The key of a server that begins.
     #[pyo3(get)]
     pub(crate) key: String,
-    /// In JSON: the message, the state to begin from, two states to merge, or the input of a turn. Or a line for the log.
+    /// In JSON: the message, the state to begin from, two states to merge, or the input of a turn or a consumer. Or a line for the log.
     #[pyo3(get)]
     text: Option<String>,
     asker: Mutex<Option<Asker>>,

@@ -11,6 +11,7 @@ use clusterluck::genserver::Wire;
 use serde::de::{self, MapAccess, Visitor};
 use serde::ser::{self, SerializeMap};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::ordering::{Form, sortable};
@@ -20,11 +21,11 @@ use crate::rows::{Collection, Failure, Shape, Slots};
 #[derive(Default)]
 pub(crate) struct Hosted(Option<State>);
 
-struct State {
+struct State<C = Collection> {
     /// Of its class.
     version: u32,
     fields: Entries<Box<RawValue>>,
-    collections: Vec<(String, Collection)>,
+    collections: Vec<(String, C)>,
 }
 
 /// A state as Python has it: its version, its other fields in JSON, and the slot of each collection by its field.
@@ -86,7 +87,8 @@ impl Serialize for Hosted {
 impl<'de> Deserialize<'de> for Hosted {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let state = if is_named_form() {
-            Option::deserialize(deserializer)?.map(State::from_named)
+            Option::<Entries<Value>>::deserialize(deserializer)?
+                .map(|entries| State::from_named(entries, collection))
         } else {
             Option::<(u32, String)>::deserialize(deserializer)?.map(|(version, text)| {
                 Ok(State { version, fields: serde_json::from_str(&text)?, collections: Vec::new() })
@@ -96,12 +98,16 @@ impl<'de> Deserialize<'de> for Hosted {
     }
 }
 
-impl State {
+impl<C> State<C> {
     fn text(&self) -> String {
         serde_json::to_string(&self.fields).expect("its fields are JSON")
     }
 
-    fn from_named(Entries(entries): Entries<Value>) -> serde_json::Result<Self> {
+    /// `collection` reads the header of a collection.
+    fn from_named(
+        Entries(entries): Entries<impl ToString>,
+        collection: fn(Shape, &str) -> serde_json::Result<C>,
+    ) -> serde_json::Result<Self> {
         let mut state = Self { version: 1, fields: Entries(Vec::new()), collections: Vec::new() };
         for (name, value) in entries {
             let text = value.to_string();
@@ -110,9 +116,9 @@ impl State {
             } else if let Some(name) = name.strip_prefix(AS_TEXT) {
                 state.fields.0.push((name.to_owned(), RawValue::from_string(serde_json::from_str(&text)?)?));
             } else if text.starts_with(LOG) {
-                state.collections.push((name, Collection::Log(serde_json::from_str(&text)?)));
+                state.collections.push((name, collection(Shape::Log, &text)?));
             } else if text.starts_with(MAP) {
-                state.collections.push((name, Collection::Map(serde_json::from_str(&text)?)));
+                state.collections.push((name, collection(Shape::Map, &text)?));
             } else {
                 state.fields.0.push((name, RawValue::from_string(text)?));
             }
@@ -148,6 +154,44 @@ impl Serialize for State {
         self.collections.iter().try_for_each(|(name, collection)| map.serialize_entry(name, collection))?;
         map.end()
     }
+}
+
+/// A state from a feed, in JSON: its version, its other fields as a JSON text, and the [`extent`] of each collection by its field.
+///
+/// A state of a server in Rust need not have fields.
+pub(crate) fn delivered(state: &Value) -> String {
+    let text = state.to_string();
+    let entries = serde_json::from_str::<Entries<&RawValue>>(&text);
+    match entries.and_then(|entries| State::from_named(entries, extent)) {
+        Ok(state) => {
+            let (version, fields) = (state.version, state.text());
+            serde_json::to_string(&(version, fields, Entries(state.collections)))
+                .expect("it has only text keys")
+        }
+        Err(_) => json!([1, text, {}]).to_string(),
+    }
+}
+
+fn collection(shape: Shape, header: &str) -> serde_json::Result<Collection> {
+    match shape {
+        Shape::Log => serde_json::from_str(header).map(Collection::Log),
+        Shape::Map => serde_json::from_str(header).map(Collection::Map),
+    }
+}
+
+/// The shape of a collection, the number of its first row, and the number after its last. A map counts from 0.
+fn extent(shape: Shape, header: &str) -> serde_json::Result<(Shape, u64, u64)> {
+    #[derive(Deserialize)]
+    enum Header {
+        #[serde(rename = "$log")]
+        Log { first: u64, next: u64 },
+        #[serde(rename = "$map")]
+        Map { len: u64 },
+    }
+    Ok(match serde_json::from_str(header)? {
+        Header::Log { first, next } => (shape, first, next),
+        Header::Map { len } => (shape, 0, len),
+    })
 }
 
 /// The value of a field, unless CBOR cannot hold it, or the store could take a part of it for a collection.

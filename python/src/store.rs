@@ -1,4 +1,4 @@
-//! Calls to durable servers; registers, collections, indexes and streams from outside.
+//! Calls to durable servers; registers, collections, indexes, streams and feeds from outside.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::calls::{self, Outcome};
+use crate::changes;
 use crate::errors::Error;
 use crate::peer::{Peer, UnderWay, seconds};
 use crate::rows::Bounds;
@@ -130,6 +131,15 @@ impl Store {
         }))
     }
 
+    /// Has the consumer of a feed get all keys again.
+    fn rescan(&self, py: Python<'_>, feed: String, consumer: String) -> PyResult<Job> {
+        let caller = self.caller()?;
+        Ok(Job::new(py, &self.0, async move {
+            caller.rescan(&feed, &consumer).await?;
+            Ok(NULL.to_owned())
+        }))
+    }
+
     /// Reads a register, as its value and its version.
     fn get(&self, py: Python<'_>, name: &str, key: String) -> PyResult<Job> {
         let registers = self.caller()?.registers::<Json>(name);
@@ -231,6 +241,23 @@ impl Store {
         let events = after.into_iter().fold(self.caller()?.events(stream), Events::after);
         Ok(Cursor::new(py, &self.0, Source::Events { events, waits }))
     }
+
+    /// The batches of the feed of a kind, or of its collection in a field, each with its cursor.
+    fn changes(
+        &self,
+        py: Python<'_>,
+        kind: &str,
+        field: Option<&str>,
+        after: Option<&str>,
+        waits: bool,
+    ) -> PyResult<Cursor> {
+        let reader = match field {
+            None => changes::Reader::States(self.caller()?.changes(kind)),
+            Some(field) => changes::Reader::Rows(self.caller()?.row_changes(kind, field)),
+        };
+        let reader = after.into_iter().fold(reader, changes::Reader::after);
+        Ok(Cursor::new(py, &self.0, Source::Feed { reader, waits }))
+    }
 }
 
 fn narrow<V: DeserializeOwned>(
@@ -314,6 +341,10 @@ pub(crate) enum Source {
         events: Events<Value>,
         waits: bool,
     },
+    Feed {
+        reader: changes::Reader,
+        waits: bool,
+    },
     Runs(workflows::Source),
 }
 
@@ -332,7 +363,9 @@ impl Cursor {
         let buffer = Arc::clone(&self.buffer);
         Job::new(py, &self.peer, async move {
             let mut source = buffer.source.lock().await;
-            let items_max = if source.waits() { 1 } else { ITEMS_MAX };
+            // An item of a feed is a whole batch.
+            let items_max =
+                if source.waits() || matches!(*source, Source::Feed { .. }) { 1 } else { ITEMS_MAX };
             while buffer.items().len() < items_max {
                 let item = source.next().await;
                 let is_last = !matches!(item, Ok(Some(_)));
@@ -375,6 +408,7 @@ impl Source {
         Ok(match self {
             Self::None => None,
             Self::Runs(runs) => runs.next().await?,
+            Self::Feed { reader, waits } => reader.next(*waits).await?,
             Self::Keys(keys) => keys.next().await?.map(|key| Json::text(&key).to_string()),
             Self::Entries(entries) => entries.next().await?.map(|(key, read)| entry(&key, &read)),
             Self::Changes(watch) => Some(match watch.next().await? {

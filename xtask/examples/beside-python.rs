@@ -7,8 +7,8 @@
 //! - `traced <cookie> <address> <node>`: calls `relay` there, which is written in Python and asks `ash` for the trace of its call.
 //!   It must be the trace of the first call.
 //! - `foreign <cookie> <address> <node> <calls>`: the same, where `echo` is written in Python.
-//! - `store <cookie> <folder>`: as `node`, with the durable kind `counters`, the workflows `orders` and `prints`, the queue
-//!   `printer` and the register `flags/rust`.
+//! - `store <cookie> <folder>`: as `node`, with the durable kind `counters` and its feeds, the workflows `orders` and
+//!   `prints`, the queue `printer` and the register `flags/rust`.
 //! - `tasks <cookie> <folder>`: as `node`, with the workflows `chores` and `bills`, whose tasks need a worker.
 //! - `member <cookie> <address>`: a member without replicas. It calls the durable `counters` there, which are written in Python,
 //!   until one of them publishes to its group. Then it follows that key's log.
@@ -20,7 +20,7 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 use clusterluck::app::App;
-use clusterluck::durable::{Log, Value};
+use clusterluck::durable::{Feed, Log, Value};
 use clusterluck::genserver::trace::{self, TraceContext};
 use clusterluck::genserver::{Foreign, FromJson, InJson};
 use clusterluck::netkernel::trace::Trace;
@@ -224,6 +224,8 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         ["store", cookie, folder] => {
             let node = Cluster::builder("ash").cookie_file(cookie).data_dir(folder).start().await?;
             let store = node.durable().shards(2).open_late().await?;
+            store.declare_changes("counters", Feed::new())?;
+            store.declare_row_changes(("counters", "history"), Feed::new())?;
             store.spawn("counters", |_key: &str| Counter::default())?;
             let orders = Kind::new(order).signal::<Option<String>>("shipped").signal::<String>("note");
             Workflows::spawn(&store, "orders", orders)?;

@@ -7,6 +7,7 @@
 """
 
 from clusterluck import aio
+from clusterluck._changes import ChangeBatch, Changed, ChangeReader, Feed, RowChange, RowRemoved, RowsDropped, RowSet
 from clusterluck._client import Client, KeyedServer
 from clusterluck._collections import Log, Map
 from clusterluck._durable import Durable, DurableServer, Missed, Registers
@@ -42,6 +43,9 @@ __all__ = [
     "Backlog",
     "CallFailed",
     "CallTimeout",
+    "ChangeBatch",
+    "ChangeReader",
+    "Changed",
     "Client",
     "Conflict",
     "Cycle",
@@ -49,6 +53,7 @@ __all__ = [
     "DurableServer",
     "Error",
     "Event",
+    "Feed",
     "Gap",
     "IndexIncomplete",
     "InputDiffers",
@@ -75,6 +80,10 @@ __all__ = [
     "Registers",
     "Resumed",
     "Retry",
+    "RowChange",
+    "RowRemoved",
+    "RowSet",
+    "RowsDropped",
     "Run",
     "RunEnded",
     "RunFailed",

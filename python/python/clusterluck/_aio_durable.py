@@ -1,15 +1,17 @@
 """Durable servers and registers for asyncio."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Any, Generic, TypeVar, overload
 
-from clusterluck import _native, _reading, _values
+from clusterluck import _delivered, _native, _reading, _values
+from clusterluck._changes import AsyncChangeReader, RowChange
 from clusterluck._collections import bounds
 from clusterluck._durable import Missed, change
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT
 from clusterluck._reading import AsyncReader, StreamEvent
 from clusterluck._registers import Register, Write, declare, expected, remembered
+from clusterluck._stored import Upgrade
 from clusterluck._transactions import RegisterParts, ServerParts
 
 T = TypeVar("T")
@@ -137,6 +139,47 @@ class Durable(Kind[DurableServer]):
         """The numbers and entries of a key's `Log` from `start` on, each once and in order. It waits for new ones."""
         cursor = self._store.follow((self._kind, key), field, start, after)
         return AsyncReader(_Items(self._wait, cursor, str), _reading.row(int, of), after)
+
+    @overload
+    def changes(
+        self,
+        of: type[T],
+        *,
+        version: int = 1,
+        upgrades: Mapping[int, Upgrade] | None = None,
+        after: str | None = None,
+        wait: bool = True,
+    ) -> AsyncChangeReader[T]: ...
+    @overload
+    def changes(
+        self,
+        of: Any = Any,
+        *,
+        version: int = 1,
+        upgrades: Mapping[int, Upgrade] | None = None,
+        after: str | None = None,
+        wait: bool = True,
+    ) -> AsyncChangeReader[Any]: ...
+    def changes(
+        self,
+        of: Any = Any,
+        *,
+        version: int = 1,
+        upgrades: Mapping[int, Upgrade] | None = None,
+        after: str | None = None,
+        wait: bool = True,
+    ) -> AsyncChangeReader[Any]:
+        """The batches of this kind's feed, for `async for`: all existing states, and then each change."""
+        decode = _delivered.states(of, version, upgrades)
+        cursor = self._store.changes(self._kind, None, after, wait)
+        return AsyncChangeReader(_Items(self._wait, cursor, str), decode, after)
+
+    def row_changes(
+        self, field: str, of: Any = Any, *, keys: Any = Any, after: str | None = None, wait: bool = True
+    ) -> AsyncChangeReader[RowChange[Any, Any]]:
+        """Like `changes`, for the rows of a `Map` or a `Log` in all keys. `of` and `keys` are their types."""
+        cursor = self._store.changes(self._kind, field, after, wait)
+        return AsyncChangeReader(_Items(self._wait, cursor, str), _delivered.rows(keys, of), after)
 
     async def delete(self, key: str, *, timeout: float = TIMEOUT) -> bool:
         """Deletes a key's state, collections and reminders. No handler runs. `False` if it had no state."""

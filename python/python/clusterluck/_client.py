@@ -112,6 +112,10 @@ class Caller(Base):
         """Lets a consumer go on without the event of this id, which it never gets. `False` unless that is its next."""
         return run(self._store.skip_event(stream, consumer, event)) == "true"
 
+    def rescan(self, feed: str, consumer: str) -> None:
+        """Has a consumer get all keys again. `feed` is `invoices/changes`, or `invoices/changes/lines` for a collection."""
+        run(self._store.rescan(feed, consumer))
+
     @overload
     def registers(self, name: str, of: type[T]) -> Registers[T]: ...
     @overload

@@ -1,15 +1,17 @@
 """Calls to durable servers, and registers, that wait for their results."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar, overload
 
-from clusterluck import _native, _reading, _values
+from clusterluck import _delivered, _native, _reading, _values
+from clusterluck._changes import ChangeReader, RowChange
 from clusterluck._collections import bounds
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT, Base
 from clusterluck._reading import Reader, StreamEvent
 from clusterluck._registers import Register, Write, declare, expected, register, remembered
+from clusterluck._stored import Upgrade
 from clusterluck._threads import this_thread
 from clusterluck._transactions import RegisterParts, ServerParts
 
@@ -159,6 +161,53 @@ class Durable(Kind[DurableServer]):
         """
         cursor = self._caller._store.follow((self._kind, key), field, start, after)
         return Reader(_Items(self._caller, cursor, str), _reading.row(int, of), after)
+
+    @overload
+    def changes(
+        self,
+        of: type[T],
+        *,
+        version: int = 1,
+        upgrades: Mapping[int, Upgrade] | None = None,
+        after: str | None = None,
+        wait: bool = True,
+    ) -> ChangeReader[T]: ...
+    @overload
+    def changes(
+        self,
+        of: Any = Any,
+        *,
+        version: int = 1,
+        upgrades: Mapping[int, Upgrade] | None = None,
+        after: str | None = None,
+        wait: bool = True,
+    ) -> ChangeReader[Any]: ...
+    def changes(
+        self,
+        of: Any = Any,
+        *,
+        version: int = 1,
+        upgrades: Mapping[int, Upgrade] | None = None,
+        after: str | None = None,
+        wait: bool = True,
+    ) -> ChangeReader[Any]:
+        """The batches of this kind's feed: all existing states, and then each change. `after` is an earlier `cursor`.
+
+        It waits for new changes, or ends after the stored ones without `wait`. For a kind in Python, give `version` and
+        `upgrades` as to `serve_durable`. The collections of a state have only their lengths.
+
+        Iterating raises `ValueError` for a change that is no `of`, and the same reader then continues without it.
+        """
+        decode = _delivered.states(of, version, upgrades)
+        cursor = self._caller._store.changes(self._kind, None, after, wait)
+        return ChangeReader(_Items(self._caller, cursor, str), decode, after)
+
+    def row_changes(
+        self, field: str, of: Any = Any, *, keys: Any = Any, after: str | None = None, wait: bool = True
+    ) -> ChangeReader[RowChange[Any, Any]]:
+        """Like `changes`, for the rows of a `Map` or a `Log` in all keys. `of` and `keys` are their types."""
+        cursor = self._caller._store.changes(self._kind, field, after, wait)
+        return ChangeReader(_Items(self._caller, cursor, str), _delivered.rows(keys, of), after)
 
     def delete(self, key: str, *, timeout: float = TIMEOUT) -> bool:
         """Deletes a key's state, collections and reminders. No handler runs. `False` if it had no state.

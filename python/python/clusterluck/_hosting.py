@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
 from typing import Any
 
-from clusterluck import _values
+from clusterluck import _delivered, _values
+from clusterluck._changes import Decode, Feed, read_batch
 from clusterluck._collections import Rows, running
 from clusterluck._coroutines import Coroutines
 from clusterluck._defaults import FirstStates, adds_time
@@ -158,6 +159,33 @@ class HostedKind:
         self._runs: Counter[tuple[str, Method]] = Counter()
         self._lock = threading.Lock()
         self._first_states = FirstStates()
+        self._feeds: dict[str | None, tuple[Feed, Decode]] = {}
+
+    def add_feed(self, field: str | None, feed: Feed) -> dict[str, object]:
+        """Adds the feed of the states, or of the collection in a field. Returns its settings for the extension."""
+        if not isinstance(feed, Feed):
+            raise TypeError(f"a feed of changes is declared as `Feed()`, not as {feed!r}")
+        require_positive(keep=feed.keep, timeout=feed.timeout)
+        if feed.limit is not None and not 1 <= feed.limit < 2**64:
+            raise ValueError(f"`limit` is {feed.limit}: give a positive number of bytes")
+        decode = _delivered.states_of(self.state) if field is None else _delivered.rows_of(self.state, field)
+        self._feeds[field] = (feed, decode)
+        return {
+            "field": field,
+            "consumers": list(feed.consumers),
+            "limit": feed.limit,
+            "refuses": feed.when_full == "refuse",
+            "keep": feed.keep,
+            "timeout": feed.timeout,
+        }
+
+    def consume(self, field: str | None, consumer: str, plain: Any) -> None:
+        """Runs a consumer. An unreadable change fails its batch, which the store halves until only that one fails."""
+        feed, decode = self._feeds[field]
+        batch, errors = read_batch(plain, decode)
+        if errors:
+            raise errors[0]
+        self._coroutines.finish(feed.consumers[consumer](batch))
 
     def run(self, turn: Turn, stored: Stored | None, rows: Rows, tag: str, text: str) -> dict[str, object]:
         """Runs a handler, and returns all that is to be committed."""

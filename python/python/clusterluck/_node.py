@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
 from clusterluck import _environment, _native
+from clusterluck._changes import Feed
 from clusterluck._client import Caller, KeyedServer
 from clusterluck._durable import Durable
 from clusterluck._errors import Error
@@ -183,6 +184,8 @@ class Node(Caller):
         turn_timeout: float = TURN_TIMEOUT,
         retry: Retry | None = None,
         indexes: Mapping[str, str | Sequence[str]] | None = None,
+        changes: Feed | None = None,
+        row_changes: Mapping[str, Feed] | None = None,
     ) -> Durable:
         """Runs a kind of durable servers: one object of a dataclass or a pydantic model for each key, committed with each reply.
 
@@ -199,6 +202,9 @@ class Node(Caller):
 
         `indexes` has the field of each index by its name, or several fields for a tuple. A key is left out of an index while one
         of those fields is `None`, or is not stored yet.
+
+        `changes` declares a feed with all existing states, and then each change. `row_changes` has such a feed for the rows of a
+        `Map` or a `Log`, by its field.
         """
         require_positive(turn_timeout=turn_timeout)
         policy = None if retry is None else dataclasses.astuple(retry)
@@ -206,10 +212,12 @@ class Node(Caller):
         indexed = [hosted.state.index(name, fields) for name, fields in (indexes or {}).items()]
         how = {"delete_after": delete_after, "turn_timeout": turn_timeout, "retry": policy, "indexes": indexed}
         how["idempotency_ttl"] = idempotency_ttl
+        feeds = [] if changes is None else [hosted.add_feed(None, changes)]
+        feeds += [hosted.add_feed(field, feed) for field, feed in (row_changes or {}).items()]
         # Messages may come as soon as it is spawned. A second kind of this name is rejected below, and the first keeps running.
         is_first = self._servers.durable_kinds.setdefault(kind, hosted) is hosted
         try:
-            self._native.serve_durable(kind, how)
+            self._native.serve_durable(kind, how, feeds if is_first else [])
         except (Error, TypeError, ValueError):
             if is_first:
                 del self._servers.durable_kinds[kind]

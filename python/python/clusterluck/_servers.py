@@ -116,6 +116,11 @@ class Servers:
         tag, text = _values.load(work.text or "")
         self.durable_kinds[work.name].handlers.read(tag, text or "null")
 
+    def consume(self, work: Work) -> None:
+        """A batch of changes for the consumer of a feed."""
+        (field, consumer), batch = _values.load(work.text or "")
+        self.durable_kinds[work.name].consume(field, consumer, batch)
+
 
 def _saved(state: object, kind: str) -> _values.Encoded:
     """A keyed server's state. A part that changes its class is only logged, because an error would lose the whole state."""

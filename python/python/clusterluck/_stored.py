@@ -124,7 +124,7 @@ class Loaded:
         unreadable = f"the stored state of version {version} cannot be read by this program, and is unchanged"
         if version > of.version:
             raise Refused(f"{unreadable}: {of.of.__name__} has version {of.version}")
-        collections = {name: self._collection(*slot) for name, slot in slots.items()}
+        collections = {name: collection_in(*slot) for name, slot in slots.items()}
         fields = _values.load(text) | collections
         for old in range(version, of.version):
             if old not in of.upgrades:
@@ -154,8 +154,9 @@ class Loaded:
                 del fields[name]
         return fields
 
-    @staticmethod
-    def _collection(slot: int, shape: str) -> Collection:
-        collection: Collection = Log() if shape == "log" else Map()
-        collection._slot = slot
-        return collection
+
+def collection_in(slot: int, shape: str) -> Collection:
+    """The stored collection in a slot of the running rows."""
+    collection: Collection = Log() if shape == "log" else Map()
+    collection._slot = slot
+    return collection

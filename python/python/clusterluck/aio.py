@@ -15,6 +15,7 @@ from clusterluck._aio_workflows import Run as Run
 from clusterluck._aio_queues import Queue as Queue
 from clusterluck._aio_workflows import Selection as Selection
 from clusterluck._aio_workflows import Workflows as Workflows
+from clusterluck._changes import AsyncChangeReader as AsyncChangeReader
 from clusterluck._errors import CallFailed, Error
 from clusterluck._events import Event, events
 from clusterluck._keys import Kind, Methods
@@ -156,6 +157,10 @@ class Caller:
     async def skip_event(self, stream: str, consumer: str, event: str) -> bool:
         """Lets a consumer go on without the event of this id, which it never gets. `False` unless that is its next."""
         return await self._wait(self._store().skip_event(stream, consumer, event).begin) == "true"
+
+    async def rescan(self, feed: str, consumer: str) -> None:
+        """Has the consumer of a feed get all keys again. As `clusterluck.Client.rescan`."""
+        await self._wait(self._store().rescan(feed, consumer).begin)
 
     @overload
     def registers(self, name: str, of: type[T]) -> Registers[T]: ...
