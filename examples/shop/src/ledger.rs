@@ -34,6 +34,7 @@ impl Product {
 pub struct Customer {
     cents: u64,
     pub history: Log<Purchase>,
+    pub refunds: Log<Purchase>,
 }
 
 /// An order's id, its price in cents, and its time.
@@ -56,6 +57,7 @@ impl Customer {
             self.history.push((id.clone(), order.cents, host::time_of_day()));
         } else if order.status == Status::Refunding {
             self.cents += order.cents;
+            self.refunds.push((id.clone(), order.cents, host::time_of_day()));
         }
         BOOKED.set(cx, &id, &order);
         CHANGES.emit(cx, &(id, order.status));
