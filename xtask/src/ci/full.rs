@@ -22,6 +22,7 @@ pub(super) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
         Step::new("openapi", || python::openapi(root)),
         Step::new("proxy", || python::proxy(root)),
         Step::new("traces", || traces(root)),
+        Step::new("warehouse", || warehouse(root)),
         Step::new("benchmarks", || benchmarks(root)),
         Step::new("fuzz", || fuzz_targets(root)),
         Step::new("deployment", || deployment(root)),
@@ -65,7 +66,21 @@ fn guide(root: &Path) -> Result<Outcome> {
 
 /// The crate for OpenTelemetry, a workspace of its own.
 fn traces(root: &Path) -> Result<Outcome> {
-    let folder = root.join("opentelemetry");
+    other_workspace(root, "opentelemetry")
+}
+
+/// The example that mirrors the shop in a real PostgreSQL, which its test starts.
+fn warehouse(root: &Path) -> Result<Outcome> {
+    let script = "command -v initdb || ls /usr/lib/postgresql/*/bin/initdb";
+    if !cargo::succeeds(Command::new("sh").args(["-c", script])) {
+        return Ok(Outcome::Skipped("no PostgreSQL here (`.ci/install --full` installs it)"));
+    }
+    other_workspace(root, "examples/warehouse")
+}
+
+/// The formatting, lints and tests of a separate workspace.
+fn other_workspace(root: &Path, folder: &str) -> Result<Outcome> {
+    let folder = root.join(folder);
     for words in ["fmt --check", "clippy --all-targets --locked -- -D warnings", "test --locked"] {
         cargo::run(cargo(&folder).args(words.split(' ')).env("CARGO_TARGET_DIR", cargo::other_target(root)))?;
     }
