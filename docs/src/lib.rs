@@ -22,6 +22,7 @@ page!(children, "/pages/children.md");
 page!(cluster, "/pages/cluster.md");
 page!(collections, "/pages/collections.md");
 page!(comparison, "/pages/comparison.md");
+page!(data, "/pages/data.md");
 page!(durable, "/pages/durable.md");
 page!(durable_rules, "/pages/durable-rules.md");
 page!(durable_store, "/pages/durable-store.md");
