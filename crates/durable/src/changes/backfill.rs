@@ -10,65 +10,64 @@ use shards::{Broken, Unread, encode};
 
 use super::turn::TURN_BYTES;
 use super::{header_in, rows_of};
-use crate::format::rows::changes::{Backfill, StoredChange, Subject};
+use crate::format::rows::changes::{Backfill, StoredChange, Subject, backfills, parse_backfill};
 use crate::format::rows::turns::state as state_row;
 use crate::format::rows::{self, Row};
 use crate::leader::{Cached, Leader};
 use crate::streams::leader::store;
 
-/// One page is in flight at a time, so that turns wait for at most one.
+/// It waits for a commit after as many bytes as a turn adds, so that turns wait behind no more.
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     let prefix = Row::Backfill.prefix();
-    let mut from = Bytes::from_static(prefix);
+    let (mut from, mut uncommitted_bytes) = (Bytes::from_static(prefix), 0);
     loop {
         let added = leader.has_backfill.notified();
         match leader.first(from.clone(), &rows::end_of(prefix)).await? {
-            Some((row, value)) => {
-                add_page(&leader, &row, leader.term.health.decode(&value)?).await?;
+            Some((row, _)) => {
+                uncommitted_bytes += add_page(&leader, &row).await?;
                 // The keys take turns, so a large collection delays no other.
                 from = rows::after(&row);
             }
             None if from == prefix => added.await,
             None => from = Bytes::from_static(prefix),
         }
-    }
-}
-
-/// Whether a turn has left anything.
-pub(super) fn is_pending(cached: &Cached<'_>) -> Result<bool, Unread> {
-    let prefix = Row::Backfill.prefix();
-    Ok(cached.first(Bytes::from_static(prefix), &rows::end_of(prefix))?.is_some())
-}
-
-async fn add_page(leader: &Leader, row: &Bytes, backfill: Backfill) -> Result<(), Broken> {
-    let health = &leader.term.health;
-    let (key, _) = health.parsed(rows::parse_keyed(row))?;
-    let subject = health.parsed(Subject::of(&backfill.feed))?;
-    let span = Span::new(backfill.from.clone(), backfill.until.clone());
-    leader.room().await;
-    {
-        // A split has given the key away, with this row.
-        let read = |cached: &Cached<'_>| match leader.owns(&key) {
-            true => read_page(cached, &key, subject, span.clone()),
-            false => Ok((Vec::new(), None)),
-        };
-        let (mut state, (changes, next)) = leader.lock_with(|_, cached| read(cached)).await?;
-        let head = state.streams.head(&backfill.feed).filter(|head| head.epoch().is_some()).cloned();
-        match head {
-            Some(mut head) => {
-                host::reached("changes are added in the background");
-                let name = backfill.feed.clone();
-                let mut writes =
-                    Vec::from_iter(changes.iter().map(|change| head.append_change(&name, &key, change)));
-                writes.push((row.clone(), next.map(|from| encode(&Backfill { from, ..backfill }))));
-                store(leader, &mut state, &name, head, writes);
-            }
-            // The scans of its next epoch will have these rows.
-            None => leader.submit(&mut state, vec![(row.clone(), None)], []),
+        if uncommitted_bytes >= TURN_BYTES.get() {
+            leader.write(Vec::new()).await;
+            uncommitted_bytes = 0;
         }
     }
-    leader.write(Vec::new()).await;
-    Ok(())
+}
+
+/// Whether a turn has left anything for this feed.
+pub(super) fn is_pending(cached: &Cached<'_>, feed: &str) -> Result<bool, Unread> {
+    let prefix = backfills(feed);
+    Ok(cached.first(prefix.clone(), &rows::end_of(&prefix))?.is_some())
+}
+
+/// Returns how many bytes it has submitted.
+async fn add_page(leader: &Leader, row: &Bytes) -> Result<usize, Broken> {
+    let health = &leader.term.health;
+    let (name, key) = health.parsed(parse_backfill(row))?;
+    let subject = health.parsed(Subject::of(name))?;
+    // A turn may extend the row at any time, so it is read under the lock that replaces it.
+    let read = |cached: &Cached<'_>| {
+        let Some(Backfill { from, until }) = cached.get(row)? else { return Ok((Vec::new(), None)) };
+        let (changes, next) = read_page(cached, &key, subject, Span::new(from, until.clone()))?;
+        Ok((changes, next.map(|from| Backfill { from, until })))
+    };
+    leader.room().await;
+    let (mut state, (changes, rest)) = leader.lock_with(|_, cached| read(cached)).await?;
+    let Some(mut head) = state.streams.head(name).filter(|head| head.epoch().is_some()).cloned() else {
+        // The scans of its next epoch will have these rows.
+        leader.submit(&mut state, vec![(row.clone(), None)], []);
+        return Ok(row.len());
+    };
+    host::reached("changes are added in the background");
+    let mut writes = Vec::from_iter(changes.iter().map(|change| head.append_change(name, &key, change)));
+    writes.push((row.clone(), rest.as_ref().map(encode)));
+    let bytes = shards::rows::size(&writes);
+    store(leader, &mut state, name, head, writes);
+    Ok(bytes)
 }
 
 /// The changes of the first rows of a span, and the row at which to continue.

@@ -49,7 +49,8 @@ type Consumer<T> = Box<dyn Fn(ChangeBatch<T>) -> BoxFuture<'static, Result<(), S
 impl<S: Wire> Server<S> {
     /// The changes of this kind's states.
     ///
-    /// The [`Map`]s and [`Log`]s of a delivered state only have their lengths, and reading a row panics. [`Field::changes`] has the rows.
+    /// The [`Map`]s and [`Log`]s of a delivered state only have their lengths, which is also how they are serialised. Reading a row
+    /// panics. [`Field::changes`] has the rows.
     #[must_use]
     pub const fn changes(self) -> Changes<S> {
         Changes { kind: self.name(), field: None, decode: decode_state::<S> }
@@ -161,7 +162,7 @@ impl<T: 'static> Feed<T> {
     /// What happens when a consumer is as far behind as the limit.
     ///
     /// By default the oldest changes are dropped, and the consumer then gets all keys again. It misses only the states in between.
-    /// With [`WhenFull::Refuse`] the kind's turns fail instead, which suits an audit log.
+    /// With [`WhenFull::Refuse`] the kind's turns fail instead, which suits an audit log. No outside reader holds changes back.
     #[must_use]
     pub fn when_full(mut self, choice: WhenFull) -> Self {
         self.declared.when_full = choice;

@@ -30,7 +30,10 @@ pub(crate) fn resume(leader: &Leader) {
             .is_none_or(|(store, generation)| store != term.store.id || term.is_recovered_since(generation))
         {
             host::reached("a feed has lost changes with its shard");
-            feed.version = feed.version.saturating_add(SKIPPED_VERSIONS).max(version_by_clock(leader));
+            feed.version = match version_by_clock(leader) {
+                by_clock if by_clock > feed.version => by_clock,
+                _behind => feed.version.saturating_add(SKIPPED_VERSIONS),
+            };
             feed.epoch = None;
         }
         store(leader, state, &name, head, Vec::new());
@@ -107,7 +110,7 @@ fn version_by_clock(leader: &Leader) -> u64 {
     leader.term.clock.now().latest_ms.saturating_mul(1_000).min(CLOCK_MAX)
 }
 
-/// A shard that knows some of its earlier versions needs no clock, unless it has lost more changes than this.
+/// More changes than a shard loses. It skips them if its own versions show that a clock is wrong, or was.
 const SKIPPED_VERSIONS: u64 = 1 << 32;
 /// In the year 2112. It leaves room to count on in the integers that JSON keeps exact.
 const CLOCK_MAX: u64 = 1 << 52;

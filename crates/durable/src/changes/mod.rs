@@ -25,6 +25,7 @@ use bytes::Bytes;
 use genserver::Tagged;
 use keyed::Key;
 use shards::rows::Span;
+use values::stored::Tree;
 
 use crate::error::Error;
 use crate::format::encoding;
@@ -37,7 +38,11 @@ use crate::leader::Leader;
 fn header_in(row: &[u8], field: &str) -> Option<Header> {
     let state = postcard::from_bytes::<Expiring<Tagged>>(row).ok()?.value;
     let tree = Header::may_be_in(&state.body).then(|| encoding::tree_of(&state))??;
-    Header::all_in(&tree).into_iter().find(|(path, _)| path == field).map(|(_, header)| header)
+    header_in_tree(&tree, field)
+}
+
+fn header_in_tree(state: &Tree, field: &str) -> Option<Header> {
+    Header::all_in(state).into_iter().find(|(path, _)| path == field).map(|(_, header)| header)
 }
 
 /// The rows of a collection within a span of their keys, and the prefix that they have before those keys.

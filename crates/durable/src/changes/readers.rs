@@ -55,15 +55,12 @@ async fn events(
             return Ok(Some(Found::Now(restart(head, epoch))));
         };
         let count = (head.end.number - number).min(BATCH_EVENTS.get() as u64);
-        if count == 0 && waits {
+        if count == 0 && (waits || backfill::is_pending(cached, name)?) {
             return Ok(None);
         }
-        let is_last = count == 0 && !backfill::is_pending(cached)?;
         let span = Span::new(event(name, number), event(name, number + count));
         let (leader, name, backlog) = (Arc::clone(leader), name.to_owned(), head.end.number - number);
-        Ok(Some(Found::dense(state, span, count, move |values| {
-            reply_with(&leader, &name, &values, backlog, is_last)
-        })))
+        Ok(Some(Found::dense(state, span, count, move |values| reply_with(&leader, &name, &values, backlog))))
     };
     let none = Reply::done(&FeedPage::Events { events: Vec::new(), backlog: 0, is_last: false });
     reads::await_rows(leader, &leader.stream_changed, find, none, responder).await
@@ -76,13 +73,13 @@ fn restart(head: &Head, epoch: u64) -> Reply {
     Reply::done(&FeedPage::Restart { position, floor: head.feed().version })
 }
 
-fn reply_with(leader: &Leader, name: &str, values: &[Bytes], backlog: u64, is_last: bool) -> Reply {
+fn reply_with(leader: &Leader, name: &str, values: &[Bytes], backlog: u64) -> Reply {
     let events: Result<Vec<_>, _> = values.iter().map(|value| leader.term.health.decode(value)).collect();
     let (Ok(mut events), Some(subject)) = (events, Subject::of(name)) else {
         return Reply::retry("the files of the shard's leader are damaged");
     };
     scan::upgrade(leader, subject, &mut events);
-    Reply::done(&FeedPage::Events { backlog: backlog - events.len() as u64, events, is_last })
+    Reply::done(&FeedPage::Events { backlog: backlog - events.len() as u64, events, is_last: backlog == 0 })
 }
 
 async fn page(

@@ -1,13 +1,16 @@
 //! Reads the existing keys of a feed as changes, and gives old states the type of this build.
 
 use bytes::Bytes;
+use genserver::Tagged;
 use shards::rows::{BATCH_BYTES_MAX, Span};
 use shards::{Broken, encode};
 use values::cbor::Form;
+use values::stored;
 
-use super::{header_in, rows_of};
+use super::{header_in, header_in_tree, rows_of};
 use crate::format::encoding::ordered;
 use crate::format::rows::changes::{ScanPosition, StoredChange, Subject};
+use crate::format::rows::collections::Header;
 use crate::format::rows::streams::StoredEvent;
 use crate::format::rows::turns::{parse_state, state as state_row};
 use crate::format::rows::{self, Expiring};
@@ -34,7 +37,8 @@ pub(super) async fn page(
             events.push(StoredChange::State(value).event(&key, version));
             continue;
         };
-        let Some(header) = header_in(&value, field).filter(|header| header.len() > 0) else { continue };
+        let header = header_in(&value, field).or_else(|| renamed_header(leader, subject.kind, &value, field));
+        let Some(header) = header.filter(|header| header.len() > 0) else { continue };
         if events.len() >= limit || bytes >= BATCH_BYTES_MAX {
             return Ok((events, Some(position(&state, Bytes::new()))));
         }
@@ -58,6 +62,14 @@ pub(super) async fn page(
     }
     let next = states.next.filter(|next| next.starts_with(&prefix));
     Ok((events, next.map(|next| position(&next, Bytes::new()))))
+}
+
+/// The collection that an alias or an upgrade has moved into a field since this `S` row was written.
+fn renamed_header(leader: &Leader, kind: &str, row: &[u8], field: &str) -> Option<Header> {
+    let state = postcard::from_bytes::<Expiring<Tagged>>(row).ok()?.value;
+    let kind = leader.node.kind(kind).ok().filter(|_| Header::may_be_in(&state.body))?;
+    let (current, _) = kind.rewrite(&leader.node.system, &state, Form::Compact).ok()?;
+    header_in_tree(&stored::decode(&current).ok()?, field)
 }
 
 /// Converts the states of earlier versions, and those without field names. A reader has only the present type, or none.

@@ -1,6 +1,6 @@
 //! Reading a feed of changes from outside, with a cursor that the reader keeps.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -26,10 +26,7 @@ use crate::format::{cursor, encoding};
 pub struct ChangeReader<T> {
     pages: Pages,
     decode: Decode<T>,
-    /// The errors of a page that was read, and then its batch.
-    results: VecDeque<Result<ChangeBatch<T>, Error>>,
-    /// It passes a page only when all its results are returned.
-    cursor: Option<String>,
+    skips_unreadable: bool,
 }
 
 /// The part of a reader that does not depend on its type.
@@ -78,9 +75,11 @@ struct Cursor {
     scan: ScanProgress,
 }
 
-/// A batch before it is decoded.
-struct Page {
-    events: Vec<StoredEvent>,
+/// Takes the events of a page. After an error the reader stays before them.
+type Accept<'a> = &'a mut (dyn FnMut(&[StoredEvent]) -> Result<(), Error> + Send);
+
+/// What a batch has besides its changes.
+struct Notices {
     complete: Option<u64>,
     has_gap: bool,
 }
@@ -112,36 +111,37 @@ impl Caller {
 
 impl<T> ChangeReader<T> {
     pub(crate) fn new(client: Arc<Client>, subject: Subject<'_>, decode: Decode<T>) -> Self {
-        Self {
-            pages: Pages::new(client, subject.stream(), None),
-            decode,
-            results: VecDeque::new(),
-            cursor: None,
-        }
+        Self { pages: Pages::new(client, subject.stream(), None), decode, skips_unreadable: false }
+    }
+
+    /// Passes over each change that is no `T`, and logs it. **A mirror then lacks that key, or has an old state of it.**
+    pub fn skip_unreadable(self) -> Self {
+        Self { skips_unreadable: true, ..self }
     }
 
     /// Begins after the batch of a [`cursor`](Self::cursor). That of another feed fails as [`Error::Invalid`]. With that of another
     /// store, as after a restore, the reader gets all keys again.
     pub fn after(self, cursor: &str) -> Self {
-        let cursor = Some(cursor.to_owned());
-        let pages = Pages::new(self.pages.client, self.pages.feed, cursor.clone());
-        Self { pages, decode: self.decode, results: VecDeque::new(), cursor }
+        Self { pages: Pages::new(self.pages.client, self.pages.feed, Some(cursor.to_owned())), ..self }
     }
 
     /// An opaque text for [`after`](Self::after), which is safe in a URL. Store it after its batch. `None` before the first read.
     #[must_use]
     pub fn cursor(&self) -> Option<String> {
-        self.cursor.clone()
+        self.pages.cursor()
     }
+}
 
+impl<T: Send> ChangeReader<T> {
     /// Waits for the next batch. It is cancel safe.
     ///
     /// # Errors
     ///
-    /// The next call continues after each of these:
+    /// The next call continues at the same place after each of these:
     ///
-    /// - [`Error::UnreadableState`]: a change is no `T`, and is skipped. The log has its key and the reason.
-    /// - [`Error::Unavailable`] or [`Error::Overloaded`]. It continues at the same place.
+    /// - [`Error::UnreadableState`]: a change is no `T`, as during a deploy that raises the state's version. The log has its key and
+    ///   the reason. Other shards go on.
+    /// - [`Error::Unavailable`] or [`Error::Overloaded`].
     ///
     /// [`Error::Invalid`] for a wrong cursor, or a feed that the leaders have not declared.
     pub async fn next(&mut self) -> Result<ChangeBatch<T>, Error> {
@@ -158,30 +158,25 @@ impl<T> ChangeReader<T> {
     }
 
     async fn read(&mut self, waits: bool) -> Result<Option<ChangeBatch<T>>, Error> {
-        if self.results.is_empty()
-            && let Some(page) = self.pages.next(waits).await?
-        {
-            self.decode(page);
-        }
-        let result = self.results.pop_front();
-        if self.results.is_empty() {
-            self.cursor = self.pages.cursor();
-        }
-        result.transpose()
-    }
-
-    fn decode(&mut self, Page { events, complete, has_gap }: Page) {
-        let mut changes = Vec::new();
-        for event in &events {
-            match Changed::decode(&self.pages.client.system, event, self.decode) {
-                Ok(change) => changes.push(change),
-                Err(reason) => {
-                    tracing::warn!(feed = self.pages.feed, reason, "a reader of a feed skips a change");
-                    self.results.push_back(Err(encoding::unreadable::<T>()));
+        let Self { pages, decode, skips_unreadable } = self;
+        let (client, mut changes) = (Arc::clone(&pages.client), Vec::new());
+        let mut accept = |events: &[StoredEvent]| {
+            for event in events {
+                match Changed::decode(&client.system, event, *decode) {
+                    Ok(change) => changes.push(change),
+                    Err(reason) if *skips_unreadable => {
+                        tracing::warn!(reason, "a reader of a feed skips a change")
+                    }
+                    Err(reason) => {
+                        tracing::warn!(reason, "a reader of a feed stays before a change");
+                        return Err(encoding::unreadable::<T>());
+                    }
                 }
             }
-        }
-        self.results.push_back(Ok(ChangeBatch { changes, complete, has_gap }));
+            Ok(())
+        };
+        let notices = pages.next(waits, &mut accept).await?;
+        Ok(notices.map(|Notices { complete, has_gap }| ChangeBatch { changes, complete, has_gap }))
     }
 }
 
@@ -208,7 +203,7 @@ impl Pages {
     }
 
     /// `None` if it does not wait, and no shard has anything.
-    async fn next(&mut self, waits: bool) -> Result<Option<Page>, Error> {
+    async fn next(&mut self, waits: bool, accept: Accept<'_>) -> Result<Option<Notices>, Error> {
         self.calls += 1;
         if self.polls_wait != waits {
             self.end_polls();
@@ -219,7 +214,7 @@ impl Pages {
             let shards = self.follow_shards().await?;
             if self.is_complete() {
                 self.scan.is_reported = true;
-                return Ok(Some(self.page(Vec::new(), Some(self.scan.floor))));
+                return Ok(Some(self.notices(Some(self.scan.floor))));
             }
             for route in shards.routes().filter(|route| !exhausted.contains(route)) {
                 self.poll(route);
@@ -228,14 +223,14 @@ impl Pages {
             let (route, call, answer) =
                 polled.map_err(|_| Error::unavailable("the runtime is shutting down"))?;
             self.polled.remove(&route.shard);
-            let events = match answer {
+            let mut shard = self.shard(route.shard).clone();
+            let mut events = match answer {
                 Ok(FeedPage::Restart { position, floor }) => {
                     self.restart(route.shard, position, floor);
                     exhausted.clear();
                     continue;
                 }
                 Ok(FeedPage::Events { events, backlog, is_last }) => {
-                    let shard = self.shard(route.shard);
                     if let Some(position) = &mut shard.position {
                         position.number = position.number.saturating_add(events.len() as u64);
                     }
@@ -246,24 +241,24 @@ impl Pages {
                     events
                 }
                 Ok(FeedPage::Scan { events, next }) => {
-                    let shard = self.shard(route.shard);
                     (shard.scan, shard.is_scan_due) = (next, false);
                     events
                 }
                 Err(_) if self.client.router.is_outdated(route) => continue,
                 Err(error) => return Err(error),
             };
-            let shards = self.shards.as_ref().expect("it has followed the shards");
-            let events =
-                Vec::from_iter(events.into_iter().filter(|event| shards.belongs_to(route.shard, event)));
+            let shards = self.shards.as_mut().expect("it has followed the shards");
+            events.retain(|event| shards.belongs_to(route.shard, event));
+            accept(&events)?;
+            *shards.of(route.shard) = shard;
             if !events.is_empty() {
-                return Ok(Some(self.page(events, None)));
+                return Ok(Some(self.notices(None)));
             }
         }
     }
 
-    fn page(&mut self, events: Vec<StoredEvent>, complete: Option<u64>) -> Page {
-        Page { events, complete, has_gap: std::mem::take(&mut self.scan.has_gap) }
+    fn notices(&mut self, complete: Option<u64>) -> Notices {
+        Notices { complete, has_gap: std::mem::take(&mut self.scan.has_gap) }
     }
 
     fn is_complete(&self) -> bool {

@@ -42,6 +42,8 @@ pub struct Changed<T> {
 }
 
 /// What has happened in a [`Map`](crate::Map) or a [`Log`](crate::Log). The keys of a log are the numbers of its entries.
+///
+/// A mirror keeps the highest version of each row. `DroppedBefore`, and a change without a value, remove the rows with lower versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowChange<K, V> {
     /// A row has this value.
@@ -55,7 +57,21 @@ pub enum RowChange<K, V> {
 /// Decodes any change but a deletion.
 pub(crate) type Decode<T> = fn(&System, StoredChange) -> Result<T, String>;
 
+impl<T> ChangeBatch<T> {
+    /// A batch without a gap, for the test of a consumer.
+    #[must_use]
+    pub fn new(changes: Vec<Changed<T>>, complete: Option<u64>) -> Self {
+        Self { changes, complete, has_gap: false }
+    }
+}
+
 impl<T> Changed<T> {
+    /// A change, for the test of a consumer.
+    #[must_use]
+    pub fn new(key: impl Into<String>, version: u64, value: Option<T>) -> Self {
+        Self { key: key.into(), version, value }
+    }
+
     pub(crate) fn decode(system: &System, event: &StoredEvent, decode: Decode<T>) -> Result<Self, String> {
         let value = match postcard::from_bytes(&event.value) {
             Ok(StoredChange::Deleted) => Ok(None),

@@ -44,6 +44,8 @@ pub(super) struct Core {
     pub(super) is_dirty: bool,
     pub(super) owner: Owner,
     are_keys_checked: bool,
+    /// It is in a copy of a state, and can be serialised as its header.
+    is_copy: bool,
     /// A change that was invalid. No state with this collection is stored any more.
     error: Option<String>,
 }
@@ -81,6 +83,7 @@ impl Handle {
             is_dirty: false,
             owner,
             are_keys_checked: true,
+            is_copy: false,
             error: None,
         })))
     }
@@ -310,6 +313,9 @@ impl Serialize for Handle {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Some(entered) = STATE.with_borrow_mut(|state| state.as_mut().map(|state| self.enter(state)))
         else {
+            if self.core().is_copy {
+                return serializer.serialize_some(&self.core().header);
+            }
             // The handler may have taken it out of the state to send it. Its rows must not be deleted for that.
             self.abort(&Error::rolled_back(ONLY_IN_STATE));
             return Err(S::Error::custom(ONLY_IN_STATE));
@@ -384,7 +390,9 @@ pub(crate) fn in_state<T>(
 pub(crate) fn without_rows<T>(is_named: bool, decode: impl FnOnce() -> T) -> T {
     let (state, handles) = in_state(None, is_named, decode);
     for handle in handles {
-        handle.core().owner = Owner::Gone;
+        let mut core = handle.core();
+        core.owner = Owner::Gone;
+        core.is_copy = true;
     }
     state
 }

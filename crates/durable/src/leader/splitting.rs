@@ -13,6 +13,7 @@ use shards::{Addressee, Broken, KeyHash, Owner, Owners, Splitting};
 use super::{Leader, Leaders, State};
 use crate::client::transaction::lock_order;
 use crate::format::encoding::ordered;
+use crate::format::rows::changes::parse_backfill;
 use crate::format::rows::indexes::{Registered, parse_registration};
 use crate::format::rows::messages::outbox;
 use crate::format::rows::{Row, parse_keyed};
@@ -80,9 +81,10 @@ fn owner_of(row: &[u8], kinds: &BTreeMap<u64, String>, is_target: bool) -> Optio
         Row::State => hash(rest).map(Owner::CountedKey),
         // Only a forced recovery divides a shard that has prepared turns.
         Row::EntriesOfKey | Row::Prepared => hash(rest).map(Owner::Key),
-        Row::NamedReceipt | Row::Element | Row::Item | Row::Mark | Row::Backfill => {
+        Row::NamedReceipt | Row::Element | Row::Item | Row::Mark => {
             Some(Owner::Key(KeyHash::of(parse_keyed(row)?.0.as_str())))
         }
+        Row::Backfill => Some(Owner::Key(KeyHash::of(parse_backfill(row)?.1.as_str()))),
         Row::Due | Row::Fallback | Row::Expiry => pointing_at(rest.get(size_of::<u64>()..)?),
         Row::Failing | Row::Garbage => pointing_at(rest),
         Row::IndexEntry => {
@@ -162,7 +164,7 @@ mod tests {
             reminders::fallback(1, &item),
             reminders::failing(&item),
             reminders::mark(&key),
-            changes::backfill(&key, 1),
+            changes::backfill("carts/changes", &key),
             garbage(&collections::elements(&key, 0)),
             indexes::of_key(&key),
             transactions::prepared(&key),

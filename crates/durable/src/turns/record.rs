@@ -1,12 +1,11 @@
 //! All that a turn does to its shard. A plain turn applies its record at once. That of a transaction is stored first, and any later
 //! leader can apply it without the program.
 
-use bytes::Bytes;
 use keyed::Key;
 use shards::Unread;
 
 use crate::changes;
-use crate::changes::turn::Outcome;
+use crate::changes::turn::{Before, Outcome};
 use crate::collections::garbage;
 use crate::format::rows::Write;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
@@ -29,7 +28,7 @@ pub(crate) struct Planned<'a> {
 #[derive(Default)]
 pub(crate) struct Replaced {
     entries: Entries,
-    state: Option<Bytes>,
+    before: Before,
 }
 
 impl TurnRecord {
@@ -51,7 +50,7 @@ impl TurnRecord {
                     replaced.entries = Entries::read(cached, key)?;
                 }
                 if !is_new {
-                    replaced.state = changes::turn::read_old_state(state, cached, key)?;
+                    replaced.before = Before::read(state, cached, key, &self.writes)?;
                 }
             }
             StateFate::Deleted => replaced.entries = Entries::read(cached, key)?,
@@ -97,7 +96,7 @@ impl TurnRecord {
         match &self.fate {
             StateFate::Written { indexed: values, .. } => {
                 indexed = indexes::plan(state, (key, &replaced.entries), values);
-                let outcome = Outcome::Written { writes: &self.writes, old: replaced.state.as_deref() };
+                let outcome = Outcome::Written { writes: &self.writes, before: &replaced.before };
                 changes::turn::plan(leader, state, key, outcome, &mut emitted);
             }
             StateFate::Deleted => {

@@ -289,7 +289,7 @@ fn a_rollback_to_a_build_without_the_feed_is_followed_by_a_scan() {
 }
 
 #[test]
-fn a_mirror_follows_a_restore_with_a_wrong_clock_and_two_more_of_the_same_backup() {
+fn a_mirror_follows_two_restores_of_one_backup_and_a_third_with_a_wrong_clock() {
     in_a_world(|world| async move {
         let (consumer, reader, restored) = (Warehouse::default(), Warehouse::default(), Arc::default());
         world.run_for(SECOND).await;
@@ -303,9 +303,8 @@ fn a_mirror_follows_a_restore_with_a_wrong_clock_and_two_more_of_the_same_backup
             cursor = read(&site, &reader, cursor).await;
             assert_eq!([consumer.mirror(), reader.mirror()], ["a=2 c=2"; 2]);
             world.lose_disk("n1");
-            match round {
-                0 => world.set_clock_behind("n1", 86_400 * SECOND),
-                _ => world.set_clock_ahead("n1", round * 86_400 * SECOND),
+            if round == 2 {
+                world.set_clock_behind("n1", 86_400 * SECOND);
             }
             *restored.lock().unwrap() = Some(Arc::clone(&backup));
             site.prepare(consumer.build(|feed| feed), |_| shards(1 << round));
@@ -403,7 +402,7 @@ fn a_key_that_stalls_a_scan_is_reported_and_can_be_skipped_and_an_operator_can_r
 }
 
 /// The changes of rows that a reader has not had, without their keys.
-async fn rows<K: std::fmt::Debug>(reader: &mut ChangeReader<RowChange<K, u32>>) -> String {
+async fn rows<K: std::fmt::Debug + Send>(reader: &mut ChangeReader<RowChange<K, u32>>) -> String {
     let mut shown = Vec::new();
     while let Some(batch) = reader.next_stored().await.unwrap() {
         let show = |value: Option<_>| value.map_or("Cleared".to_owned(), |change| format!("{change:?}"));
@@ -457,6 +456,34 @@ fn a_state_that_fits_a_turn_without_a_feed_fits_with_one() {
 }
 
 #[test]
+fn large_turns_share_their_backfill_report_their_removals_and_hold_up_no_other_feed() {
+    on_warehouse(
+        |feed| feed,
+        |site, warehouse| async move {
+            site.world.set_limit("bytes of a turn with its changes", 1_000);
+            site.with(async |store| {
+                let note = store.get(NOTES).key("a");
+                let (mut tags, mut history) = (store.get(TAGS.changes()), store.get(HISTORY.changes()));
+                assert_eq!([rows(&mut tags).await, rows(&mut history).await], ["", ""]);
+                note.write("x".repeat(1_000)).await.unwrap().unwrap();
+                let tag = |number| note.edit(vec![Edit::Tag(format!("{number:02}"), number)]).into_future();
+                let written = futures_util::future::join_all((0..40).rev().map(tag));
+                let (_, idle) = tokio::join!(biased; written, rows(&mut history));
+                assert_eq!(idle, "");
+                let delivered = rows(&mut tags).await;
+                assert!((0..40).all(|number| delivered.contains(&format!("Set({number:02}, {number})"))));
+                note.edit(vec![Edit::Untag("07".into())]).await.unwrap();
+                assert_eq!(rows(&mut tags).await, "Removed(07)");
+            })
+            .await;
+            site.world.run_for(SECOND).await;
+            assert!(warehouse.history("a").len() < 30, "{}", warehouse.history("a").len());
+            Ok(())
+        },
+    );
+}
+
+#[test]
 fn an_expired_key_is_a_change_and_its_old_states_leave_the_feed() {
     let warehouse = Warehouse::default();
     let shared = warehouse.clone();
@@ -489,18 +516,20 @@ fn an_expired_key_is_a_change_and_its_old_states_leave_the_feed() {
 #[wire(tag = "note")]
 struct OldNote {
     words: Vec<String>,
+    labels: Map<String, u32>,
 }
 
 #[durable::macros::server]
 impl OldNote {
     async fn add(&mut self, word: String) {
+        self.labels.insert(word.clone(), 1).await;
         self.words.push(word);
     }
 }
 
 impl From<OldNote> for Note {
     fn from(old: OldNote) -> Self {
-        Self { text: old.words.concat(), ..Self::default() }
+        Self { text: old.words.concat(), tags: old.labels, ..Self::default() }
     }
 }
 
@@ -521,13 +550,18 @@ fn readers_get_an_old_state_in_the_present_type_and_another_type_is_an_error() {
         site.world.run_for(SECOND).await;
         assert_eq!([consumer.mirror(), reader.mirror()], ["a=old"; 2]);
         site.with(async |store| {
+            assert!(rows(&mut store.get(TAGS.changes())).await.ends_with("Set(old, 1)"));
             let untyped = store.changes("notes").next().await.unwrap().changes.remove(0).value.unwrap();
             assert!(untyped.to_string().contains(r#""text":"old""#), "{untyped}");
             let mut mistyped = store.get(OLD_NOTES.changes());
-            assert!(matches!(mistyped.next().await, Err(Error::UnreadableState { .. })));
-            assert_eq!(mistyped.cursor(), None, "it has not passed the error's batch");
-            assert!(mistyped.next().await.unwrap().changes.is_empty());
-            let foreign = store.get(TAGS.changes()).after(&mistyped.cursor().unwrap()).next().await;
+            for _ in 0..2 {
+                assert!(matches!(mistyped.next().await, Err(Error::UnreadableState { .. })));
+            }
+            let cursor = mistyped.cursor().unwrap();
+            let note = store.get(CHANGES).after(&cursor).next().await.unwrap().changes.remove(0).value;
+            assert!(serde_json::to_string(&note).unwrap().starts_with(r#"{"text":"old","tags":{"$map":"#));
+            assert!(mistyped.skip_unreadable().next().await.unwrap().changes.is_empty());
+            let foreign = store.get(TAGS.changes()).after(&cursor).next().await;
             assert!(matches!(foreign, Err(Error::Invalid { .. })));
         })
         .await;

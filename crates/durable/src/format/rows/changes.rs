@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `U` kind, `/changes`, and for a collection `/` and its field | the stream's head, which a [`StoredFeed`] follows |
 //! | `V` as for any stream | an event. Its serial number is the version, and its value a [`StoredChange`] |
-//! | `L` key, a number | a [`Backfill`] |
+//! | `L` length of the feed's name, that name, key | a [`Backfill`] |
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use shards::encode;
 
 use crate::format::rows::streams::{Place, StoredEvent};
-use crate::format::rows::{Expiring, Row, of_key};
+use crate::format::rows::{Expiring, Row};
 
 /// What a shard knows about a feed, besides its events.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -89,7 +89,6 @@ pub(crate) enum StoredChange {
 /// What a turn has left for the background to add to a feed: the key's state, or these rows of its collection.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Backfill {
-    pub(crate) feed: String,
     pub(crate) from: Bytes,
     pub(crate) until: Bytes,
 }
@@ -145,6 +144,12 @@ impl StoredChange {
     }
 }
 
+impl Backfill {
+    pub(crate) fn union(self, other: &Self) -> Self {
+        Self { from: self.from.min(other.from.clone()), until: self.until.max(other.until.clone()) }
+    }
+}
+
 impl<'a> Subject<'a> {
     /// `None` if the stream of this name is no feed.
     pub(crate) fn of(stream: &'a str) -> Option<Self> {
@@ -164,8 +169,20 @@ impl<'a> Subject<'a> {
     }
 }
 
-pub(crate) fn backfill(key: &Key, number: u64) -> Bytes {
-    of_key(Row::Backfill, key, &[&number.to_be_bytes()])
+/// The prefix of a feed's `L` rows.
+pub(crate) fn backfills(feed: &str) -> Bytes {
+    [Row::Backfill.prefix(), &(feed.len() as u64).to_be_bytes(), feed.as_bytes()].concat().into()
+}
+
+pub(crate) fn backfill(feed: &str, key: &Key) -> Bytes {
+    [&backfills(feed), key.as_str().as_bytes()].concat().into()
+}
+
+/// The feed and the key of an `L` row.
+pub(crate) fn parse_backfill(row: &[u8]) -> Option<(&str, Key)> {
+    let (length, rest) = row.strip_prefix(Row::Backfill.prefix())?.split_first_chunk()?;
+    let (feed, key) = rest.split_at_checked(u64::from_be_bytes(*length).try_into().ok()?)?;
+    Some((str::from_utf8(feed).ok()?, str::from_utf8(key).ok()?.parse().ok()?))
 }
 
 const NAME: &str = "changes";
