@@ -1,6 +1,6 @@
 //! A mirror by the guide's two rules, and its comparison with a store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A state is the only row of its key, with the number 0.
 pub type Contents = BTreeMap<(String, u64), u64>;
@@ -11,6 +11,7 @@ pub struct Batch {
     /// Each with its key and its version.
     pub changes: Vec<(String, u64, Change)>,
     pub complete: Option<u64>,
+    pub has_gap: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +30,9 @@ pub struct Mirror {
     drops: BTreeMap<String, Vec<(u64, u64)>>,
     complete: Option<u64>,
     broken: Option<String>,
+    /// Each value that a key has had.
+    seen: BTreeSet<(String, u64)>,
+    has_gap: bool,
 }
 
 impl Mirror {
@@ -40,6 +44,7 @@ impl Mirror {
                     if value == Some(ROLLED_BACK) {
                         self.broken = Some(format!("`{key}` has the value of a turn that was rolled back"));
                     }
+                    self.seen.extend(value.map(|value| (key.clone(), value)));
                     let row = self.rows.entry((key.clone(), number)).or_insert((*version, value));
                     if *version > row.0 {
                         *row = (*version, value);
@@ -50,6 +55,7 @@ impl Mirror {
                 }
             }
         }
+        self.has_gap |= batch.has_gap;
         self.complete = self.complete.max(batch.complete);
         let contents = batch.complete.map(|_| self.contents());
         if let Some(row) =
@@ -62,6 +68,11 @@ impl Mirror {
     /// A promise that is broken for good.
     pub fn broken(&self) -> Option<&str> {
         self.broken.as_deref()
+    }
+
+    /// An acknowledged value that it has not had, unless it has learnt of a gap.
+    pub fn missing<'a>(&self, acknowledged: &'a BTreeSet<(String, u64)>) -> Option<&'a (String, u64)> {
+        acknowledged.iter().find(|value| !self.has_gap && !self.seen.contains(value))
     }
 
     /// How it differs from a store, which it may still catch up with.

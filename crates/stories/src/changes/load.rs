@@ -1,6 +1,6 @@
 //! The callers, consumers and readers of the story.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -39,6 +39,8 @@ struct Shared {
     backups: Vec<Vec<u8>>,
     /// By feed, the rows that the first writes have stored for good. Empty while an earlier point may be restored.
     constant: BTreeMap<String, Contents>,
+    /// By the feed of states, the keys and ids of the acknowledged edits.
+    acknowledged: BTreeMap<String, BTreeSet<(String, u64)>>,
     last_id: u64,
 }
 
@@ -105,17 +107,28 @@ impl Load {
     pub(super) async fn change(self, store: Caller) {
         while let Some(id) = self.next_id(600).await {
             let mut random = self.world.random();
-            let kind = store.get(if random.one_in(4) { DRAFTS } else { FOLDERS });
-            let keys = random.sample(Vec::from_iter(0..KEYS), 2);
-            let [one, other] = [keys[0], keys[1]].map(|key| kind.key(key.to_string()));
-            // The mirrors are compared with the store, so no outcome matters.
-            match random.below(12) {
-                0 => drop(one.delete().await),
-                1 => drop(one.close().await),
-                2..=4 => {
-                    drop(store.atomically((one.edit(id, self.edits()), other.edit(id, self.edits()))).await)
+            let kind = if random.one_in(4) { DRAFTS } else { FOLDERS };
+            let keys = random.sample(Vec::from_iter((0..KEYS).map(|key| key.to_string())), 2);
+            let [one, other] = [&keys[0], &keys[1]].map(|key| store.get(kind).key(key));
+            let edited = match random.below(12) {
+                0 => {
+                    let _any_outcome = one.delete().await;
+                    0
                 }
-                _ => drop(one.edit(id, self.edits()).await),
+                1 => {
+                    let _any_outcome = one.close().await;
+                    0
+                }
+                2..=4 => {
+                    let calls = (one.edit(id, self.edits()), other.edit(id, self.edits()));
+                    store.atomically(calls).await.map_or(0, |reply| 2 * usize::from(reply.is_ok()))
+                }
+                _ => one.edit(id, self.edits()).await.map_or(0, |reply| usize::from(reply.is_ok())),
+            };
+            // With shrunk limits most turns are large, and their changes may merge.
+            if self.world.seed().is_multiple_of(2) {
+                let edited = keys.into_iter().take(edited).map(|key| (key, id));
+                self.shared().acknowledged.entry(kind.changes().name()).or_default().extend(edited);
             }
         }
     }
@@ -196,7 +209,7 @@ impl Load {
         join(join_all(states), join_all(rows)).await;
     }
 
-    async fn follow<T: 'static>(&self, store: &Caller, changes: Changes<T>, convert: fn(T) -> Change) {
+    async fn follow<T: Send + 'static>(&self, store: &Caller, changes: Changes<T>, convert: fn(T) -> Change) {
         while self.shared().phase < Phase::Restored {
             // It is cancelled at any moment, and then restarts from its cursor.
             let life = Duration::from_millis(self.world.random().below(6_000));
@@ -206,7 +219,7 @@ impl Load {
     }
 
     /// Reads from the stored cursor. If it does not wait, it returns when it has all changes.
-    async fn read_on<T: 'static>(
+    async fn read_on<T: Send + 'static>(
         &self,
         store: &Caller,
         changes: Changes<T>,
@@ -270,6 +283,11 @@ impl Load {
                 let mut shared = self.shared();
                 let compared = shared.mirrors.entry((feed.clone(), name)).or_default().compare(&contents);
                 compared.map_err(|difference| format!("`{name}` of `{feed}`: {difference}"))?;
+            }
+            let shared = self.shared();
+            let early = &shared.mirrors[&(feed.clone(), CONSUMERS[0])];
+            if let Some(edit) = shared.acknowledged.get(&feed).and_then(|edits| early.missing(edits)) {
+                return Err(format!("`{feed}` has lost the edit {edit:?} without a gap").into());
             }
         }
         Ok(())

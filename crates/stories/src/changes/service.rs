@@ -143,7 +143,7 @@ pub(super) fn to_batch<T>(batch: ChangeBatch<T>, convert: fn(T) -> Change) -> Ba
     let changes = batch.changes.into_iter().map(|change| {
         (change.key, change.version, change.value.map_or(Change::DroppedBefore(u64::MAX), convert))
     });
-    Batch { changes: changes.collect(), complete: batch.complete }
+    Batch { changes: changes.collect(), complete: batch.complete, has_gap: batch.has_gap }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is a converter like `of_row`")]

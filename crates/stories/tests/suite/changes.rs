@@ -4,7 +4,7 @@ use stories::changes::check::{Batch, Change, Contents, Mirror, ROLLED_BACK};
 
 fn batch(changes: &[(&str, u64, Change)], complete: Option<u64>) -> Batch {
     let changes = changes.iter().map(|(key, version, change)| ((*key).to_owned(), *version, *change));
-    Batch { changes: changes.collect(), complete }
+    Batch { changes: changes.collect(), complete, has_gap: false }
 }
 
 /// `a` is 2, `b` is deleted, `c` has gone in a gap, and the log `d` has dropped its first entry.
@@ -50,6 +50,14 @@ fn the_checker_finds_each_lost_batch_and_a_version_that_goes_back() {
         batches[changed].changes[0].1 = version;
         assert!(mirror(batches, &Contents::new()).compare(&store()).is_err(), "{changed}");
     }
+}
+
+#[test]
+fn the_checker_finds_an_edit_that_is_lost_without_a_gap() {
+    let acknowledged = [("a".to_owned(), 2), ("a".to_owned(), 3)].into();
+    assert_eq!(mirror(correct(), &store()).missing(&acknowledged), Some(&("a".to_owned(), 3)));
+    let gap = Batch { has_gap: true, ..Batch::default() };
+    assert_eq!(mirror(correct().into_iter().chain([gap]), &store()).missing(&acknowledged), None);
 }
 
 #[test]
