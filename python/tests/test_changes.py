@@ -160,7 +160,7 @@ def test_a_reader_gets_existing_rows_and_continues_after_its_cursor(office: Node
     assert values(payments, "rows") == [RowRemoved((NOON, one))]
 
 
-def test_a_change_of_another_type_raises_and_the_rest_of_its_batch_follows(office: Node) -> None:
+def test_a_change_of_another_type_raises_until_the_reader_skips_it(office: Node) -> None:
     @dataclass
     class Noted:
         note: str | None
@@ -172,9 +172,11 @@ def test_a_change_of_another_type_raises_and_the_rest_of_its_batch_follows(offic
     for note in ("before", 7, "after"):
         invoices["noted"].annotate(note)
     cursor = reader.cursor
-    with pytest.raises(ValueError, match="a change of `noted` cannot be read"):
-        next(reader)
+    for _ in range(2):
+        with pytest.raises(ValueError, match="a change of `noted` cannot be read"):
+            next(reader)
     assert reader.cursor == cursor
+    reader.skip_unreadable = True
     assert values(reader, "noted") == [Noted("before"), Noted("after")]
 
 

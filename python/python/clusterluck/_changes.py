@@ -1,6 +1,5 @@
 """Feeds of changes: their declaration, their batches, and their outside readers."""
 
-from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
@@ -109,21 +108,22 @@ def read_batch(plain: Any, decode: Decode) -> tuple[ChangeBatch[Any], list[Value
 class _Position(Generic[T]):
     def __init__(self, decode: Decode, after: str | None) -> None:
         self._decode = decode
-        self._unread: deque[ValueError | tuple[str, ChangeBatch[T]]] = deque()
+        self._unread: tuple[str, ChangeBatch[T], list[ValueError]] | None = None
+        self.skip_unreadable = False
+        """Whether it passes over the changes that it cannot read. A mirror then lacks those keys, or has old states."""
         self.cursor = after
         """The position after the last batch that was returned. Pass it as `after`, also in another process."""
 
     def _add(self, text: str) -> None:
         cursor, plain = _values.load(text)
-        batch, errors = read_batch(plain, self._decode)
-        self._unread.extend([*errors, (cursor, batch)])
+        self._unread = (cursor, *read_batch(plain, self._decode))
 
     def _take(self) -> ChangeBatch[T]:
-        """An unreadable change raises its error first, so that the rest of its batch is not lost."""
-        result = self._unread.popleft()
-        if isinstance(result, ValueError):
-            raise result
-        self.cursor, batch = result
+        assert self._unread is not None
+        cursor, batch, errors = self._unread
+        if errors and not self.skip_unreadable:
+            raise errors[0]
+        self.cursor, self._unread = cursor, None
         return batch
 
 

@@ -196,7 +196,7 @@ class Durable(Kind[DurableServer]):
         It waits for new changes, or ends after the stored ones without `wait`. For a kind in Python, give `version` and
         `upgrades` as to `serve_durable`. The collections of a state have only their lengths.
 
-        Iterating raises `ValueError` for a change that is no `of`, and the same reader then continues without it.
+        Iterating raises `ValueError` at a change that is no `of`, until the reader's `skip_unreadable` is set.
         """
         decode = _delivered.states(of, version, upgrades)
         cursor = self._caller._store.changes(self._kind, None, after, wait)
