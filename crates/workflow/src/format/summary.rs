@@ -24,7 +24,7 @@ pub enum Status {
     Retrying,
     /// Its function is in memory.
     Running,
-    /// It waits for a time, a signal, a child or a permit, and takes no memory.
+    /// It waits for a time, a signal, a child or a permit, and its function leaves memory.
     Waiting,
     /// It is a [schedule](crate::Run::start_on), which starts other runs.
     Scheduled,

@@ -90,7 +90,7 @@ impl<'a, T> Operation<'a, T> {
     /// }
     /// ```
     ///
-    /// The run takes no memory while it waits, and the attempt's timeout has not begun. The permit is returned when the attempt ends.
+    /// The function leaves memory while it waits, and the attempt's timeout has not begun. The permit is returned when the attempt ends.
     pub fn queue(mut self, queue: Queue) -> Self {
         queue.name().clone_into(&mut self.options.place.queue);
         self
