@@ -49,6 +49,7 @@ page!(queues, "/pages/queues.md");
 page!(http, "/pages/http.md");
 page!(views, "/pages/views.md");
 page!(workers, "/pages/workers.md");
+page!(regions, "/pages/regions.md");
 page!(replay, "/pages/replay.md");
 page!(replay_rules, "/pages/replay-rules.md");
 page!(resume_rules, "/pages/resume-rules.md");

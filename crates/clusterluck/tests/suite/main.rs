@@ -46,6 +46,8 @@ mod own_layers;
 mod panics;
 #[cfg(feature = "service")]
 mod program_metrics;
+#[cfg(all(feature = "durable", feature = "sim"))]
+mod regions;
 mod releases;
 mod seeds;
 #[cfg(all(feature = "sim", feature = "table"))]
