@@ -53,17 +53,26 @@ impl Topology for Ring {
     }
 }
 
-/// The partition table spreads the leaders evenly. The walk of the ring adds the other members, those in other zones first.
+/// The partition table spreads the leaders evenly. The walk of the ring adds the other members, and the zones take turns.
 fn preferences(ring: &HashRing<RingMember>, shards: u16) -> Vec<Vec<NodeId>> {
     let Ok(table) = ring.partition_table(shards.ilog2(), LoadFactor::percent_over(5)) else {
         return vec![Vec::new(); shards.into()];
     };
     let of_shard = |(range, first): (hashring::TokenRange, &RingMember)| {
-        let mut members: Vec<_> =
-            ring.replicas_at(range.through(), ring.len()).filter(|member| *member != first).collect();
-        let zone = ring.zone_of(first);
-        members.sort_by_key(|member| zone.is_some() && ring.zone_of(member) == zone);
-        [first].into_iter().chain(members).map(|member| member.id.clone()).collect()
+        let others = ring.replicas_at(range.through(), ring.len()).filter(|member| *member != first);
+        let mut in_zone = BTreeMap::<_, usize>::new();
+        let mut members = Vec::new();
+        for member in [first].into_iter().chain(others) {
+            let turn = ring.zone_of(member).map_or(0, |zone| {
+                let count = in_zone.entry(zone).or_default();
+                *count += 1;
+                *count - 1
+            });
+            let is_beside_leader = turn > 0 && ring.zone_of(member) == ring.zone_of(first);
+            members.push(((turn, is_beside_leader), member.id.clone()));
+        }
+        members.sort_by_key(|(order, _)| *order);
+        members.into_iter().map(|(_, id)| id).collect()
     };
     table.iter().map(of_shard).collect()
 }
@@ -78,5 +87,30 @@ impl Owners for Ring {
 
     fn is_connected(&self, node: &NodeId) -> bool {
         *node == self.kernel.local().id || self.kernel.is_connected(node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hashring::NodeSpec;
+    use netkernel::Address;
+
+    use super::*;
+
+    #[test]
+    fn no_zone_of_three_has_the_quorum_of_a_shard() {
+        let mut ring = HashRing::new();
+        for id in ["a1", "a2", "a3", "b1", "b2", "b3", "c1", "c2"] {
+            let member = RingMember { id: id.parse().unwrap(), address: Address::new(id, 7022).unwrap() };
+            ring.insert(NodeSpec::new(member).zone(&id[..1])).unwrap();
+        }
+        for members in preferences(&ring, 64) {
+            for (factor, zone) in
+                [3, 5].into_iter().flat_map(|factor| ["a", "b", "c"].map(|zone| (factor, zone)))
+            {
+                let in_zone = members[..factor].iter().filter(|id| id.as_str().starts_with(zone)).count();
+                assert!(in_zone <= factor / 2, "{members:?}");
+            }
+        }
     }
 }
