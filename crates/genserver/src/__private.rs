@@ -6,7 +6,7 @@ pub use serde;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use crate::key_search::{AnyKeys, FieldOf, KeySearch, OrderedKeys, SearchField};
+pub use crate::key_search::{AnyKeys, AnyRows, FieldOf, KeySearch, OrderedKeys, SearchField, SearchRows};
 use crate::read_back::ReadBack;
 
 #[diagnostic::on_unimplemented(

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 
 use crate::Wire;
 
-/// A search through the types of a state for a map with one type of key.
+/// A search through the types of a state for a map with one type of key, or for one type of collection.
 #[derive(Debug)]
 pub struct KeySearch {
     /// A `TypeId` would need a key that is `'static`.
@@ -39,6 +39,12 @@ pub trait AnyKeys {
 pub trait OrderedKeys: AnyKeys {
     /// The result of a search that finds it, with the order of its keys.
     fn describe_with_order() -> Box<dyn Any>;
+}
+
+/// A map or a log. A search finds it by the name of its own type.
+pub trait AnyRows {
+    /// The result of a search that finds it.
+    fn describe_rows() -> Box<dyn Any>;
 }
 
 /// The type of a field.
@@ -82,3 +88,19 @@ impl<T: Wire> SearchField for &FieldOf<T> {
 }
 
 impl<T: ?Sized> SearchField for FieldOf<T> {}
+
+/// Like [`SearchField`], for a call on `&&FieldOf<T>`.
+pub trait SearchRows {
+    /// Ends the search if it is for this type.
+    fn __search_rows(&self, _search: &mut KeySearch) {}
+}
+
+impl<T: AnyRows> SearchRows for &FieldOf<T> {
+    fn __search_rows(&self, search: &mut KeySearch) {
+        if search.key == type_name::<T>() {
+            search.unordered = Some(T::describe_rows());
+        }
+    }
+}
+
+impl<T: ?Sized> SearchRows for FieldOf<T> {}

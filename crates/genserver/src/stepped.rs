@@ -388,6 +388,12 @@ impl<S: GenServer> Stepped<S> {
         self.checks().translate(message, is_cast)
     }
 
+    /// The type of the message with a tag, and whether the server takes it only as a cast.
+    #[doc(hidden)]
+    pub fn describe(&self, tag: &str) -> Result<(values::signature::Structure, bool), JsonError> {
+        self.checks().describe(tag)
+    }
+
     fn checks(&self) -> Checks<'_> {
         let process = &self.process;
         Checks { system: &process.system, messages: &process.routes.messages, role: process.logged_as() }

@@ -1,4 +1,4 @@
-//! The method of `Wire` through which a durable server finds the order of its maps' keys.
+//! The method of `Wire` through which a durable server finds the order of its maps' keys, and the types of its rows.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
@@ -13,8 +13,9 @@ pub(crate) fn search_fields(data: &Data, genserver: &impl ToTokens) -> Option<To
         quote! {
             #[inline]
             fn __search_fields(__search: &mut #genserver::__private::KeySearch) {
-                use #genserver::__private::SearchField as _;
+                use #genserver::__private::{SearchField as _, SearchRows as _};
                 #((&&&&#genserver::__private::FieldOf::<#types>::TYPE).__search(__search);)*
+                #((&&#genserver::__private::FieldOf::<#types>::TYPE).__search_rows(__search);)*
             }
         }
     })

@@ -29,12 +29,14 @@
 //! | uuid | it asks for the form, and then writes a text with hyphens | marks |
 //! | bytes, chrono, uuid | their visitors reject a sample without a panic, and accept those of `sample_text` | which fields a signature calls optional |
 //! | chrono, jiff, uuid | their types have the paths in `key_text` and `is_id_or_time_zone` | whether a range of such keys is sorted in memory |
+//! | chrono, jiff | their types have the paths in `time_kind` | whether an import reads other spellings of their times |
 //! | hash maps of other crates | they end in `HashMap` or `HashSet`, and a fixed hasher has a name in `needs_sorting` | the order of their entries |
 
 mod checks;
 
 pub use self::checks::{Changed, verify};
 use crate::cbor::Form;
+use crate::signature::TimeKind;
 
 /// Whether a type is serde's buffer. The compiler folds this where the name is a constant.
 #[inline]
@@ -146,6 +148,17 @@ pub(crate) const RAW_JSON: &str = "$serde_json::private::RawValue";
 #[inline]
 pub(crate) fn reads_decimal(visitor: &str) -> bool {
     visitor.starts_with("rust_decimal")
+}
+
+/// What the text of this type consists of, if it is a date or a time.
+pub(crate) fn time_kind(type_name: &str) -> Option<TimeKind> {
+    let path = type_name.split('<').next()?;
+    match (path.split("::").next()?, path.rsplit("::").next()?) {
+        ("chrono", "NaiveDate") | ("jiff", "Date") => Some(TimeKind::Date),
+        ("chrono", "NaiveDateTime") | ("jiff", "DateTime") => Some(TimeKind::Local),
+        ("chrono", "DateTime") | ("jiff", "Timestamp") => Some(TimeKind::Instant),
+        _ => None,
+    }
 }
 
 /// Whether this type is a `Decimal`, or has one among its parameters.

@@ -7,7 +7,7 @@ use values::body::Purpose;
 pub(super) use values::json::canonical;
 use values::json::exact::{self, Narrowing};
 use values::json::unknown_argument;
-use values::signature::shape_of;
+use values::signature::{Structure, shape_of};
 
 use super::arguments::{self, Target};
 use super::outside::{JsonFailure, JsonRequest};
@@ -21,11 +21,13 @@ pub(crate) struct Codec {
     pub(crate) read: fn(&str) -> Result<Bytes, String>,
     /// Describes the type's JSON shape.
     pub(super) shape: fn() -> Option<String>,
+    /// The same for a tool.
+    pub(super) structure: fn() -> Structure,
 }
 
 impl Codec {
     pub(crate) fn of<M: Wire>() -> Self {
-        Self { read: read::<M>, shape: || Some(shape_of::<M>()) }
+        Self { read: read::<M>, shape: || Some(shape_of::<M>()), structure: Structure::of::<M> }
     }
 }
 

@@ -22,6 +22,7 @@ use std::time::Duration;
 use netcore::input::quote::shortened;
 use netcore::{Executed, NodeId, Refusal};
 use thiserror::Error;
+use values::signature::Structure;
 
 use crate::error::{CallError, Stage};
 use crate::message::Wire;
@@ -269,6 +270,18 @@ impl System {
             self.scope(|| (codec.read)(text)).map_err(unreadable)?
         };
         Ok(Encoded { tag: found, version: newest, body: Held::of(&body, &body) })
+    }
+
+    /// The type of the newest message with a tag among these, and whether it is only a cast.
+    pub(crate) fn describe_among(
+        &self,
+        taken: Vec<Taken>,
+        label: &dyn Fn() -> String,
+        tag: &str,
+    ) -> Result<(Structure, bool), JsonError> {
+        let is_cast = !taken.iter().any(|taken| taken.tag == tag && taken.call);
+        let Taken { codec, .. } = meant(taken, label, JsonMessage { tag, version: None, text: "" }, is_cast)?;
+        Ok((self.scope(codec.structure), is_cast))
     }
 }
 

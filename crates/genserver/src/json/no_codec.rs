@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use serde::Serialize;
+use values::signature::Structure;
 
 use super::outside::JsonFailure;
 use crate::message::Wire;
@@ -10,12 +11,13 @@ use crate::message::Wire;
 pub(crate) struct Codec {
     pub(super) read: fn(&str) -> Result<Bytes, String>,
     pub(super) shape: fn() -> Option<String>,
+    pub(super) structure: fn() -> Structure,
 }
 
 impl Codec {
     #[expect(clippy::extra_unused_type_parameters, reason = "`codec.rs` needs it")]
     pub(crate) fn of<M: Wire>() -> Self {
-        Self { read: |_| Err(MISSING.to_owned()), shape: || None }
+        Self { read: |_| Err(MISSING.to_owned()), shape: || None, structure: || Structure::Any }
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
+use values::signature::Structure;
 
 use super::Tagged;
 use crate::error::CallError;
@@ -44,6 +45,10 @@ impl Checks<'_> {
         let (body, signature) =
             catch_unwind(AssertUnwindSafe(adapt)).map_err(|_| undecodable(&message))??;
         Ok((Tagged { body, ..message }, signature))
+    }
+
+    pub(super) fn describe(&self, tag: &str) -> Result<(Structure, bool), JsonError> {
+        self.system.describe_among(self.messages.taken(), &|| self.role.to_string(), tag)
     }
 
     pub(super) fn translate(&self, message: &Tagged, is_cast: bool) -> Result<Option<Tagged>, JsonError> {

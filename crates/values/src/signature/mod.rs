@@ -17,6 +17,7 @@ pub mod reply;
 #[cfg(feature = "json")]
 mod shape;
 mod small;
+mod structure;
 mod trace;
 mod transcode;
 mod untagged;
@@ -33,6 +34,7 @@ use self::read::Role;
 #[cfg(feature = "json")]
 pub use self::shape::shape_of;
 use self::small::SmallBytes;
+pub use self::structure::{Member, Structure, TimeKind};
 pub use self::trace::is_result;
 pub(crate) use self::trace::name_of;
 use crate::memo::{self, Memo};

@@ -6,13 +6,13 @@ use serde::de::DeserializeOwned;
 
 use super::layout::{Id, Kind, Layout, Part};
 use super::probe::Name;
-use super::trace::trace;
+use super::trace::{Traced, trace};
 use crate::cbor::Form;
 
 /// The JSON that a `T` reads, such as `{"name": string, "age": null | u8}`. Unknown parts are `…`.
 #[must_use]
 pub fn shape_of<T: DeserializeOwned>() -> String {
-    let (layout, names) = trace::<T>(Form::Readable);
+    let Traced { layout, names, .. } = trace::<T>(Form::Readable);
     Shape { layout: &layout, names, within: Vec::new(), nodes_left: NODES_MAX }.text(layout.root)
 }
 

@@ -14,11 +14,21 @@ use crate::cbor::Form;
 
 #[cold]
 pub(super) fn layout_of<T: DeserializeOwned>() -> Layout<'static> {
-    trace::<T>(Form::Compact).0
+    trace::<T>(Form::Compact).layout
 }
 
-/// The layout of a type in either form, with the names of its structs and enums.
-pub(super) fn trace<T: DeserializeOwned>(form: Form) -> (Layout<'static>, BTreeMap<Id, Name>) {
+/// The layout of a type, and what else tracing has shown.
+pub(super) struct Traced {
+    pub(super) layout: Layout<'static>,
+    /// Of its structs and enums.
+    #[cfg_attr(not(feature = "json"), expect(dead_code, reason = "only a description for people has them"))]
+    pub(super) names: BTreeMap<Id, Name>,
+    /// The types of each node's visitor and value.
+    pub(super) readers: BTreeMap<Id, (Name, Name)>,
+}
+
+/// Traces a type in either form.
+pub(super) fn trace<T: DeserializeOwned>(form: Form) -> Traced {
     Tracer::run(deserialize::<T>, form)
 }
 
@@ -57,6 +67,7 @@ struct Tracer {
     form: Form,
     layout: Layout<'static>,
     names: BTreeMap<Id, Name>,
+    readers: BTreeMap<Id, (Name, Name)>,
     /// Each type has one node, which ends a recursion.
     known: BTreeMap<Asked, Id>,
     /// The nodes whose parts are not traced yet, the outermost first.
@@ -65,12 +76,13 @@ struct Tracer {
 }
 
 impl Tracer {
-    fn run(deserialize: fn(Probe<'_>), form: Form) -> (Layout<'static>, BTreeMap<Id, Name>) {
+    fn run(deserialize: fn(Probe<'_>), form: Form) -> Traced {
         let mut tracer = Self {
             deserialize,
             form,
             layout: Layout::default(),
             names: BTreeMap::new(),
+            readers: BTreeMap::new(),
             known: BTreeMap::new(),
             queue: VecDeque::new(),
             bytes_left: BYTES_MAX,
@@ -86,7 +98,7 @@ impl Tracer {
                 tracer.trace_defaults(id, &path);
             }
         }
-        (tracer.layout, tracer.names)
+        Traced { layout: tracer.layout, names: tracer.names, readers: tracer.readers }
     }
 
     fn probe(&self, path: &[Step]) -> Findings {
@@ -97,6 +109,9 @@ impl Tracer {
         let id = self.find_or_add(findings, path);
         if let Some(name) = findings.name.get() {
             self.names.entry(id).or_insert(name);
+        }
+        if let Some(by) = findings.asked.get().and_then(|asked| asked.by).filter(|_| id != UNKNOWN) {
+            self.readers.insert(id, by);
         }
         id
     }
