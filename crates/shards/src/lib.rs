@@ -52,7 +52,8 @@ mod sync;
 #[cfg(feature = "sim")]
 pub use archive::MemoryObjects;
 pub use archive::{
-    Archive, ArchiveError, History, ObjectPage, Objects, PastRows, Period, Restored, Transfer, Verified,
+    Archive, ArchiveError, History, ObjectPage, Objects, PastRows, Period, Replayed, Restored, Transfer,
+    Verified,
 };
 pub use clock::{Clock, Time};
 pub use disk::{Broken, Health, Loader, Lookup, NotFounded, Reading, Restoring, Unread, found};

@@ -39,6 +39,7 @@ mod s3;
 mod s3_errors;
 #[cfg(any(feature = "s3", test))]
 mod s3_settings;
+mod streaming;
 mod tail;
 mod timeline;
 mod verifying;
@@ -57,6 +58,7 @@ use self::layout::Identity;
 pub use self::memory::MemoryObjects;
 pub use self::objects::{ObjectPage, Objects};
 pub use self::reading::{PastRows, Restored, Transfer};
+pub use self::streaming::Replayed;
 pub(crate) use self::tail::{Tail, Uploaded};
 pub(crate) use self::verifying::Scrub;
 pub use self::verifying::Verified;

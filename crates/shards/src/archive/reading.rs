@@ -187,7 +187,7 @@ impl History {
     /// Succeeds if another image or segment of the same generation can stand in for a damaged object.
     ///
     /// Returns the stamp to read. It is lower if the sound objects end within the millisecond that was asked for.
-    async fn skip_damaged(
+    pub(super) async fn skip_damaged(
         &mut self,
         failure: ReadFailure,
         time: Option<SystemTime>,
@@ -216,10 +216,10 @@ impl History {
 }
 
 /// Spans that do not overlap: the end of each, by its first row.
-struct Wanted(BTreeMap<Bytes, Bytes>);
+pub(super) struct Wanted(BTreeMap<Bytes, Bytes>);
 
 impl Wanted {
-    fn new(mut spans: Vec<Span>) -> Self {
+    pub(super) fn new(mut spans: Vec<Span>) -> Self {
         spans.sort_by(|one, other| one.from.cmp(&other.from));
         let mut merged = BTreeMap::<Bytes, Bytes>::new();
         for Span { from, until, .. } in spans {
@@ -231,12 +231,12 @@ impl Wanted {
         Self(merged)
     }
 
-    fn has(&self, row: &Bytes) -> bool {
+    pub(super) fn has(&self, row: &Bytes) -> bool {
         self.0.range::<Bytes, _>(..=row).next_back().is_some_and(|(_, until)| row < until)
     }
 
     /// The parts of an image that may have such rows, from the first row of each.
-    fn parts(&self, firsts: Vec<Bytes>) -> Vec<u64> {
+    pub(super) fn parts(&self, firsts: Vec<Bytes>) -> Vec<u64> {
         let ends = firsts.clone().into_iter().skip(1).chain([rows::END]);
         let overlaps = |(first, end): &(Bytes, Bytes)| {
             self.0.range::<Bytes, _>(..end).next_back().is_some_and(|(_, until)| first < until)
