@@ -61,6 +61,7 @@ pub use protocol::durable_data::{
     KeyPage, ListDurableKeys, LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream,
     RemoveConsumer, RescanFeed, RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
 };
+pub use protocol::durable_files::{DescribeImport, ExportKinds, ImportRows};
 pub use protocol::durable_past::{
     ArchiveSwitched, DifferenceInfo, KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey,
     SwitchArchive,

@@ -44,8 +44,12 @@ mod corpus;
 mod decoders;
 mod effects;
 mod error;
+#[doc(hidden)]
+pub mod export;
 mod first_state;
 mod format;
+#[doc(hidden)]
+pub mod import;
 mod indexes;
 mod kind;
 mod leader;

@@ -101,8 +101,8 @@ pub fn restore(
 }
 
 /// Reads and verifies frames.
-struct Frames<R> {
-    input: R,
+pub(crate) struct Frames<R> {
+    pub(crate) input: R,
     hasher: blake3::Hasher,
     /// The end of the last frame that was sound.
     offset: u64,
@@ -112,7 +112,7 @@ struct Frames<R> {
 }
 
 impl<R: Read> Frames<R> {
-    fn begin(input: R) -> Result<Self, RestoreError> {
+    pub(crate) fn begin(input: R) -> Result<Self, RestoreError> {
         let mut frames = Self { input, hasher: blake3::Hasher::new(), offset: 0, format: 0, copies: None };
         match frames.read(MAGIC.len()) {
             Ok(magic) if magic == MAGIC => {}
@@ -125,7 +125,7 @@ impl<R: Read> Frames<R> {
         }
     }
 
-    fn next(&mut self) -> Result<Vec<Record>, RestoreError> {
+    pub(crate) fn next(&mut self) -> Result<Vec<Record>, RestoreError> {
         let length = usize::try_from(self.number()?).ok().filter(|length| *length <= FRAME_BYTES_MAX);
         let frame = self.read(length.ok_or_else(|| self.damaged("a frame is too long"))?)?;
         let hash = self.hasher.finalize();

@@ -13,6 +13,7 @@ use genserver::{
     System, Tagged, Wire,
 };
 use values::cbor::Form;
+use values::signature::Structure;
 
 use crate::collections::{Handle, Source, StateKeys, in_state};
 use crate::effects::Effects;
@@ -41,6 +42,10 @@ pub(crate) trait Server: Send {
     fn pid(&self) -> &Pid;
     /// What the server reads from a message in JSON. `None` if it is not JSON, or cannot be read.
     fn translate(&self, message: &Tagged, is_cast: bool) -> Option<Tagged>;
+    /// Like `translate`, with the reason why it cannot be read.
+    fn check_json(&self, message: &Tagged, is_cast: bool) -> Result<(), JsonError>;
+    /// The type of the message with a tag, and whether that is a cast.
+    fn describe(&self, tag: &str) -> Result<(Structure, bool), JsonError>;
     /// A cast in the server's own type, with its signature in that type. Between two turns only.
     fn check_cast(
         &mut self,
@@ -92,6 +97,14 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
 
     fn translate(&self, message: &Tagged, is_cast: bool) -> Option<Tagged> {
         self.translate(message, is_cast).ok()?
+    }
+
+    fn check_json(&self, message: &Tagged, is_cast: bool) -> Result<(), JsonError> {
+        self.translate(message, is_cast).map(drop)
+    }
+
+    fn describe(&self, tag: &str) -> Result<(Structure, bool), JsonError> {
+        self.describe(tag)
     }
 
     fn check_cast(

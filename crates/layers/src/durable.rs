@@ -2,6 +2,7 @@
 
 mod commands;
 mod data;
+mod files;
 mod metrics;
 mod names;
 mod past;
@@ -208,6 +209,7 @@ impl Layer for DurableLayer {
     fn register(self: Arc<Self>, commands: &mut Commands) {
         self.add_commands(commands);
         self.add_data_commands(commands);
+        self.add_file_commands(commands);
         self.add_past_commands(commands);
         self.add_transaction_commands(commands);
         #[cfg(feature = "workflow")]

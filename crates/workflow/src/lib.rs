@@ -93,6 +93,8 @@ pub use queue::{
     Bottleneck, Limits, Permit, QUEUE_PREFIX, QueueSummary, Rate, TaskSummary, TenantSummary, WorkerSummary,
 };
 #[doc(hidden)]
+pub use server::exported::ExportedRun;
+#[doc(hidden)]
 pub use server::survey::disagreements;
 pub use server::views::UNINDEXED_PREFIX;
 pub use server::{PAUSED_REMINDER, WARNING_INDEX};

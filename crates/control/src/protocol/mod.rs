@@ -11,6 +11,7 @@ pub(crate) mod calls;
 pub(crate) mod depart;
 pub(crate) mod durable;
 pub(crate) mod durable_data;
+pub(crate) mod durable_files;
 pub(crate) mod durable_past;
 pub(crate) mod durable_transactions;
 pub(crate) mod failure;
@@ -52,6 +53,7 @@ use self::durable_data::{
     DeleteKeys, DeletePrefix, EventPage, FollowLog, KeyPage, ListDurableKeys, LogPage, QueryIndex,
     ReadCatalog, ReadRows, ReadStream, RemoveConsumer, RescanFeed, RowPage, SkipEvent, StoreCatalog,
 };
+use self::durable_files::{DescribeImport, ExportKinds, ImportRows};
 use self::durable_past::{
     ArchiveSwitched, KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey, SwitchArchive,
 };
@@ -198,6 +200,9 @@ commands! {
     "durable-rescan" RescanFeed => (),
     "durable-delete" DeleteKeys => u64,
     "durable-delete-prefix" DeletePrefix => u64,
+    "durable-export" ExportKinds => BackupPart,
+    "durable-describe-import" DescribeImport => String,
+    "durable-import" ImportRows => Vec<u8>,
     "durable-past-key" ReadPastKey => PastKeyInfo,
     "durable-put-back" PutBackKeys => KeysPutBack,
     "durable-writable" MakeWritable => (),

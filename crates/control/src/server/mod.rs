@@ -287,6 +287,9 @@ fn built_in() -> Commands {
     commands.lacks::<crate::RescanFeed>("durable");
     commands.lacks::<crate::DeleteKeys>("durable");
     commands.lacks::<crate::DeletePrefix>("durable");
+    commands.lacks::<crate::ExportKinds>("durable");
+    commands.lacks::<crate::DescribeImport>("durable");
+    commands.lacks::<crate::ImportRows>("durable");
     commands.lacks::<crate::ReadPastKey>("durable");
     commands.lacks::<crate::PutBackKeys>("durable");
     commands.lacks::<crate::MakeWritable>("durable");

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use netkernel::host;
 use serde::de::DeserializeOwned;
-use shards::rows::{COUNTERS, Counters, FACTOR, VERSION, replication_factor};
+use shards::rows::{COUNTERS, Counters, FACTOR, Span, VERSION, replication_factor};
 use shards::{KeyHash, ShardId, ShardMap, encode};
 use tokio::time::Instant;
 
@@ -20,6 +20,7 @@ use crate::format::rows::reminders::{Scheduled, parse_scheduled};
 use crate::format::rows::streams::{Head, StoredEvent, parse_event, parse_head};
 use crate::format::rows::turns::{StoredReceipt, parse_state};
 use crate::format::rows::{self, Expiring, Page, Row};
+use crate::format::selection::Selection;
 use crate::format::signed::SIGNED_VERSION;
 use crate::format::wire::{BackupStep, Message, Operation};
 
@@ -42,6 +43,8 @@ pub struct Backup {
     generations: BTreeMap<ShardId, u64>,
     /// The ranges of rows that are still to be read.
     ranges: VecDeque<(ShardId, Bytes, Bytes)>,
+    /// Of an export: the elements that it needs, in order.
+    selected: Option<Vec<Span>>,
     hasher: blake3::Hasher,
     contents: Contents,
     renewed: Instant,
@@ -142,6 +145,7 @@ impl Backup {
             .flat_map(|(from, until)| source.numbers().map(|shard| (shard, from.clone(), until.clone())));
         Ok(Self {
             ranges: ranges.collect(),
+            selected: None,
             source,
             counters,
             received: BTreeMap::new(),
@@ -153,6 +157,32 @@ impl Backup {
             renewed: Instant::now(),
             is_complete: false,
         })
+    }
+
+    /// Leaves only the states and elements of an export. Call it before the first chunk, and never restore the result.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only(mut self, selection: &Selection) -> Self {
+        let elements = selection.element_spans();
+        let mut spans = selection.plain_spans(Row::State);
+        // One range for the hundreds of spans, most of which are empty. `records` skips from one to the next.
+        let ends = elements.first().zip(elements.last());
+        spans.extend(ends.map(|(first, last)| Span::new(first.from.clone(), last.until.clone())));
+        let shards = &self.source;
+        let ranges =
+            |span: Span| shards.numbers().map(move |shard| (shard, span.from.clone(), span.until.clone()));
+        self.ranges = spans.into_iter().flat_map(ranges).collect();
+        self.selected = Some(elements);
+        self
+    }
+
+    /// The first row from this one on that the backup has.
+    fn first_needed(&self, row: Bytes) -> Option<Bytes> {
+        let Some(spans) = self.selected.as_ref().filter(|_| Row::of(&row) == Some(Row::Element)) else {
+            return Some(row);
+        };
+        let span = spans.get(spans.partition_point(|span| span.until <= row))?;
+        Some(row.max(span.from.clone()))
     }
 
     /// The next bytes of the backup, at most a few MiB. `None` when it is complete.
@@ -203,12 +233,15 @@ impl Backup {
                 self.source.renew().await;
                 self.renewed = Instant::now();
             }
-            let page: Page = self.source.step(shard, BackupStep::Read(from, until)).await?;
+            let mut page: Page = self.source.step(shard, BackupStep::Read(from, until)).await?;
+            if self.selected.is_some() {
+                page.rows.retain(|(row, _)| self.first_needed(row.clone()).as_ref() == Some(row));
+            }
             let records =
                 page.rows.iter().filter_map(|(row, value)| self.record(shard, row, value).transpose());
             let mut records = records.collect::<Result<Vec<_>, _>>()?;
             records.extend(page.rows.iter().filter_map(|(row, value)| feed_record(row, value)));
-            match page.next {
+            match page.next.and_then(|next| self.first_needed(next)) {
                 Some(next) => self.ranges[0].1 = next,
                 None => drop(self.ranges.pop_front()),
             }

@@ -14,6 +14,7 @@ pub(crate) mod conclusion;
 mod erasure;
 pub(crate) mod events;
 pub(crate) mod follow;
+mod import;
 pub(crate) mod into_stream;
 mod merge;
 mod methods;

@@ -46,6 +46,8 @@ pub(super) struct Core {
     are_keys_checked: bool,
     /// It is in a copy of a state, and can be serialised as its header.
     is_copy: bool,
+    /// That of the `Map` or `Log`, if it was decoded.
+    type_name: &'static str,
     /// A change that was invalid. No state with this collection is stored any more.
     error: Option<String>,
 }
@@ -84,12 +86,19 @@ impl Handle {
             owner,
             are_keys_checked: true,
             is_copy: false,
+            type_name: "",
             error: None,
         })))
     }
 
     pub(super) fn core(&self) -> MutexGuard<'_, Core> {
         locked(&self.0)
+    }
+
+    /// Its header, and the name of its type.
+    pub(crate) fn typed_header(&self) -> (Header, &'static str) {
+        let core = self.core();
+        (core.header, core.type_name)
     }
 
     pub(crate) fn address(&self) -> usize {
@@ -267,6 +276,7 @@ impl Handle {
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
         empty: Header,
+        type_name: &'static str,
     ) -> Result<Self, D::Error> {
         let header = Option::<Header>::deserialize(deserializer)?.unwrap_or(empty);
         if std::mem::discriminant(&header) != std::mem::discriminant(&empty) {
@@ -279,6 +289,7 @@ impl Handle {
         STATE.with_borrow_mut(|state| {
             let state = state.as_mut().ok_or_else(|| D::Error::custom(ONLY_IN_STATE))?;
             let mut core = handle.core();
+            core.type_name = type_name;
             core.stored = Some(header).filter(|header| header.id() > 0);
             core.are_keys_checked = !matches!(header, Header::Map { len: 1.., .. });
             core.owner = state.source.clone().map_or(Owner::Nobody, Owner::Server);

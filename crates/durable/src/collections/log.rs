@@ -1,5 +1,6 @@
 //! A numbered sequence in a durable server's state.
 
+use std::any::type_name;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Range, RangeBounds};
@@ -128,7 +129,10 @@ impl<T> Serialize for Log<T> {
 
 impl<'de, T> Deserialize<'de> for Log<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self { handle: Handle::deserialize(deserializer, EMPTY)?, entries: PhantomData })
+        Ok(Self {
+            handle: Handle::deserialize(deserializer, EMPTY, type_name::<Self>())?,
+            entries: PhantomData,
+        })
     }
 }
 

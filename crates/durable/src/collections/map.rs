@@ -222,7 +222,10 @@ impl<K, V> Serialize for Map<K, V> {
 
 impl<'de, K, V> Deserialize<'de> for Map<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self { handle: Handle::deserialize(deserializer, EMPTY)?, entries: PhantomData })
+        Ok(Self {
+            handle: Handle::deserialize(deserializer, EMPTY, type_name::<Self>())?,
+            entries: PhantomData,
+        })
     }
 }
 

@@ -12,6 +12,7 @@ mod log;
 mod map;
 pub(crate) mod owned;
 mod range;
+pub(crate) mod row_type;
 mod state_keys;
 
 pub(crate) use self::elements::with_form;

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use values::keys::{Class, KeyModel, KeyTraits, KeyType, Order};
 
 use super::Map;
+use super::row_type::RowType;
 
 /// The keys of the maps that `#[derive(Wire)]` sees in one type of state.
 #[derive(Clone, Copy)]
@@ -22,6 +23,11 @@ impl StateKeys {
     pub(crate) fn find<K>(self) -> Option<KeyTraits> {
         let found = (self.0)(type_name::<K>())?;
         found.downcast().ok().map(|traits| *traits)
+    }
+
+    /// Of the collection whose type has this name.
+    pub(crate) fn row_type(self, collection: &'static str) -> Option<RowType> {
+        (self.0)(collection)?.downcast().ok().map(|of| *of)
     }
 
     /// Polls a turn of this state. A map that the turn creates has no server yet, so it could not ask one.

@@ -3,9 +3,11 @@
 pub(crate) mod backup;
 pub(crate) mod cursor;
 pub(crate) mod encoding;
+pub(crate) mod import;
 pub(crate) mod refusals;
 pub(crate) mod registers;
 pub(crate) mod rows;
+pub(crate) mod selection;
 pub(crate) mod signed;
 pub(crate) mod value_type;
 pub(crate) mod wire;

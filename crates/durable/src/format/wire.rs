@@ -9,6 +9,7 @@ use shards::ShardId;
 use shards::rows::Span;
 
 use crate::error::Error;
+use crate::format::import::Batch;
 use crate::format::refusals::Refusals;
 use crate::format::rows::changes::ScanPosition;
 use crate::format::rows::streams::StoredEvent;
@@ -76,6 +77,10 @@ pub(crate) enum Operation {
     HasReceipt { key: Key, name: String },
     /// Answered once the messages that are there now have moved on. It needs version 5 of the store.
     Flush(Flush),
+    /// The JSON of a [`Target`](super::import::Target): the key's kind, or one of its methods. It needs version 5 of the store.
+    DescribeImport { key: Key, method: Option<String> },
+    /// The [`Outcome`](super::import::Outcome) of each row. It needs version 5 of the store.
+    Import(Batch),
     /// A [`FeedPage`]. It needs version 5 of the store.
     ReadFeed { feed: String, read: FeedRead },
     /// Whether the shard has finished the consumer's scan with at least this floor, which it begins otherwise. Without a floor it
@@ -132,6 +137,7 @@ impl Operation {
             Self::Call(Call { message, is_cast, .. }) => {
                 *is_cast || message.is::<Discard>() || message.is::<Delete>() || message.is::<PutBack>()
             }
+            Self::Import(batch) => !batch.is_dry_run,
             other => {
                 matches!(
                     other,
@@ -285,7 +291,7 @@ impl Wire for Delete {
 }
 
 /// A call that no handler gets. It is one step of replacing the key's state and collections, and returns its `staging`. It needs
-/// version 3 of the store.
+/// version 3 of the store. An import's leader appends `true` if it must fail as [`Error::Conflict`] where the key has a state.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PutBack {
     /// What the first step has returned. The collections get the ids that follow this number.

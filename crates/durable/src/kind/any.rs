@@ -6,11 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use genserver::{GenServer, Stepped, System, Tagged, Wire};
 use values::cbor::{self, Form, Ignored};
+use values::signature::Structure;
 use values::stored::unknown::Unknown;
 use values::stored::{self, forms};
 
 use super::{Kind, Options};
-use crate::collections::{Source, in_state};
+use crate::collections::row_type::RowType;
+use crate::collections::{Handle, Source, StateKeys, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
 use crate::first_state::{self, FirstState};
@@ -36,10 +38,16 @@ pub(crate) trait AnyKind: Send + Sync {
 
     /// The same for a new key.
     fn load_first(&self, start: Start<'_>) -> Result<Loaded, Error>;
+
+    /// Of its state.
+    fn structure(&self) -> Structure;
+
+    fn state_keys(&self) -> StateKeys;
 }
 
 type Look<'a> = &'a mut dyn FnMut(&dyn State, Ignored);
 type Loaded = (Box<dyn Server>, Ignored);
+type TypedHeaders = Vec<(Header, &'static str)>;
 
 /// What a server begins with, besides its state.
 pub(crate) struct Start<'a> {
@@ -111,6 +119,14 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
             state
         })?;
         Ok((self.start(start, state)?, ignored))
+    }
+
+    fn structure(&self) -> Structure {
+        Structure::of::<S>()
+    }
+
+    fn state_keys(&self) -> StateKeys {
+        StateKeys::of::<S>()
     }
 }
 
@@ -236,10 +252,21 @@ impl dyn AnyKind + '_ {
         stored: &Tagged,
         form: Form,
     ) -> Result<(Bytes, Ignored), String> {
+        self.rewrite_with_collections(system, stored, form).map(|(encoded, ignored, _)| (encoded, ignored))
+    }
+
+    /// Like [`rewrite`](Self::rewrite), with the header of each collection and the name of its type.
+    pub(crate) fn rewrite_with_collections(
+        &self,
+        system: &System,
+        stored: &Tagged,
+        form: Form,
+    ) -> Result<(Bytes, Ignored, TypedHeaders), String> {
         self.with_state(system, stored, |state, ignored| {
-            let encoded = contain(|| in_state(None, true, || state.to_sorted_cbor(form)).0);
-            let encoded = encoded.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-            Ok((encoded.into(), ignored))
+            let encoded = contain(|| in_state(None, true, || state.to_sorted_cbor(form)));
+            let (encoded, handles) = encoded.map_err(|error| error.to_string())?;
+            let encoded = encoded.map_err(|error| error.to_string())?;
+            Ok((encoded.into(), ignored, handles.iter().map(Handle::typed_header).collect()))
         })?
     }
 
@@ -254,6 +281,29 @@ impl dyn AnyKind + '_ {
         let (body, _) = self.rewrite(system, stored, form).ok()?;
         let current = encoding::named(self.untyped().tag, self.version(), body);
         self.with_state(system, &current, |_, _| ()).ok().map(|()| current)
+    }
+
+    /// The types of the rows of a collection in its state, by the name of that collection's type.
+    pub(crate) fn row_type(&self, collection: &'static str) -> Option<RowType> {
+        self.state_keys().row_type(collection)
+    }
+
+    /// A value in CBOR as a state of this version, or of the current one.
+    pub(crate) fn tagged(&self, version: Option<u32>, body: Bytes) -> Result<Tagged, String> {
+        let kind = self.untyped();
+        let mut types = [(kind.tag, kind.version)].into_iter().chain(kind.readers.keys().copied());
+        match types.find(|(_, known)| version.is_none_or(|version| version == u32::from(*known))) {
+            Some((tag, version)) => Ok(encoding::named(tag, version, body)),
+            None => {
+                Err(format!("`$version`: this build has version {}, and no upgrade from it", kind.version))
+            }
+        }
+    }
+
+    /// The size of a stored state without its field names, if it has such a form.
+    pub(crate) fn compact_bytes(&self, system: &System, stored: &Tagged) -> Option<usize> {
+        let size = |state: &dyn State, _| contain(|| in_state(None, false, || state.compact_bytes()).0);
+        self.with_state(system, stored, size).ok()?.ok()?
     }
 
     /// The state as its own type writes it. `None` if that would not show all that is stored.

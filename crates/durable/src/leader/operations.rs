@@ -10,13 +10,13 @@ use crate::changes::{consumers, readers};
 use crate::collections::leader as collections;
 use crate::error::Error;
 use crate::format::wire::{Operation, Reply, Table, declared_tags};
-use crate::indexes;
 use crate::messages::{flush, inbox, search};
 use crate::registers::{feed, merging};
 use crate::reminders::failing;
 use crate::streams::{consumer, leader as streams};
 use crate::transactions::{home, locks};
 use crate::turns::{receipts, running};
+use crate::{import, indexes};
 
 impl Leader {
     pub(super) fn admit(self: &Arc<Self>, operation: Operation, trailer: &[u8], responder: Responder) {
@@ -126,6 +126,10 @@ impl Leader {
             Operation::MergeRegister { writer, register, put } => {
                 merging::answer(&self.node, writer, &register, &put).send(responder);
             }
+            Operation::DescribeImport { key, method } => {
+                self.spawn(import::describe(leader(), (key, method), responder));
+            }
+            Operation::Import(batch) => self.spawn(import::execute(leader(), batch, responder)),
             Operation::Catalog => self.spawn(catalog::answer(leader(), responder)),
             Operation::Transact { parts, identity } => {
                 home::begin(self, (parts, &identity), trailer, responder);

@@ -56,6 +56,7 @@ impl Splitting for Leaders {
             | Operation::Follow { key, .. }
             | Operation::HasMessage { to: key, place: MessagePlace::Inbox, .. }
             | Operation::HasReceipt { key, .. }
+            | Operation::DescribeImport { key, .. }
             | Operation::Settle { key, .. } => of(key),
             // So that an earlier release finds the store ready.
             Operation::Scan { prefix, .. } if prefix == crate::client::caller::NO_KIND => Addressee::Number,

@@ -18,6 +18,7 @@ use crate::format::encoding::ordered;
 use crate::format::rows::collections::elements;
 use crate::format::rows::transactions::{Prepared, decision, parse_prepared};
 use crate::format::rows::{self, Expiring, Row, turns};
+use crate::format::selection::KEY_BYTES_MAX;
 use crate::node::Node;
 
 pub(crate) async fn read(
@@ -202,8 +203,6 @@ fn malformed() -> Error {
     Error::invalid("the archive has a row that this release cannot read")
 }
 
-/// With its kind.
-const KEY_BYTES_MAX: u16 = 320;
 /// An idle store uploads once a minute.
 const IDLE_LAG: Duration = Duration::from_secs(70);
 /// Of a small store whose archive has just begun.

@@ -23,6 +23,7 @@ use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::{self, Expiring, turns};
 use crate::format::wire::{PutBack, TURN_BYTES_MAX};
 use crate::kind::AnyKind;
+use crate::version::Version;
 use crate::{past, schedule};
 
 impl Active {
@@ -55,6 +56,12 @@ impl Active {
             Ok(admitted) => admitted,
             Err(error) => return Ok(Err(error)),
         };
+        if matches!(postcard::from_bytes::<(PutBack, bool)>(step), Ok((_, true))) {
+            let row = turns::state(self.key.as_str());
+            if self.leader.read(|cached| cached.bytes(&row)).await?.is_some() {
+                return Ok(Err(Error::Conflict { current: Version::default() }));
+            }
+        }
         let staging = match continued {
             Some(staging) if self.is_staging(staging).await? => staging,
             Some(_) => {

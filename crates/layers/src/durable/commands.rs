@@ -10,7 +10,8 @@ use control::{
     Failure, InspectKey, JsonMessage, LostShard, PendingInfo, RecoverStore, RetryFailing, SetGrowing,
     SetReplicationFactor, ShardInfo, ShardReplica, Shards, SplitShard, StoreInfo, StoredKey,
 };
-use durable::{Collection, DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
+use durable::export::Selection;
+use durable::{Backup, Collection, DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use genserver::{JsonCast, JsonRequest};
 use netkernel::host;
@@ -27,7 +28,8 @@ impl DurableLayer {
         commands.add(self, Self::delete_prefix);
         commands.add(self, Self::retry);
         commands.add(self, Self::end_turn);
-        commands.add(self, Self::back_up);
+        commands
+            .add(self, |layer, BackUpStore { cursor }| async move { layer.backup_part(cursor, None).await });
         commands.add(self, Self::recover);
         commands.add(self, |layer, SplitShard { shard, depth }| async move {
             layer.service.store().ok_or_else(not_open)?.split(shard, depth).await.map_err(failure)
@@ -127,7 +129,11 @@ impl DurableLayer {
     }
 
     /// Each part has its own cursor, so that a lost part fails the backup instead of leaving a gap.
-    async fn back_up(self: Arc<Self>, BackUpStore { cursor }: BackUpStore) -> Result<BackupPart, Failure> {
+    pub(super) async fn backup_part(
+        &self,
+        cursor: Option<u64>,
+        only: Option<Selection>,
+    ) -> Result<BackupPart, Failure> {
         let running = {
             let mut backups = locked(&self.backups);
             backups
@@ -137,7 +143,9 @@ impl DurableLayer {
         };
         let mut backup = match (running, cursor) {
             (Some((_, backup)), _) => backup,
-            (None, None) => self.service.caller().backup().await.map_err(failed)?,
+            (None, None) => {
+                only.iter().fold(self.service.caller().backup().await.map_err(failed)?, Backup::only)
+            }
             (None, Some(_)) => return Err(failed("this backup is no longer running; start it again")),
         };
         let (chunk, mut part) = (backup.chunk().await.map_err(failed)?, BackupPart::default());

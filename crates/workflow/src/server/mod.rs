@@ -11,6 +11,7 @@ mod bulk;
 mod calls;
 mod children;
 mod deletion;
+pub(crate) mod exported;
 mod handlers;
 mod holds;
 mod inert;
@@ -63,7 +64,7 @@ use crate::format::command::CommandId;
 use crate::format::concern::Concern;
 use crate::format::ending::Ending;
 use crate::format::error::Error;
-use crate::format::failure::{Failure, shortened};
+use crate::format::failure::shortened;
 use crate::format::features::Features;
 use crate::format::journal::{Entry, Nonce, Progress, since_1970_ms, time};
 use crate::format::mark::is_default;
@@ -268,17 +269,7 @@ impl Server {
     }
 
     fn status(&self) -> Option<Status> {
-        Some(match &self.phase {
-            Phase::Absent => return None,
-            Phase::Scheduled(_) => Status::Scheduled,
-            Phase::Paused { .. } => Status::Paused,
-            Phase::Ended { outcome, .. } => {
-                outcome.as_ref().map_or_else(Failure::status, |_| Status::Completed)
-            }
-            _ if self.is_failing() => Status::Retrying,
-            Phase::Active => Status::Running,
-            Phase::Waiting(_) => Status::Waiting,
-        })
+        self.phase.status(|| self.is_failing())
     }
 
     /// Fails unless the run takes signals and commands.

@@ -13,8 +13,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::format::failure::Failure;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::Pending;
+use crate::format::summary::Status;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) enum Phase {
@@ -59,6 +61,21 @@ impl Phase {
         };
         debug_assert!(is_legal, "a run cannot go from {} to {}", self.name(), next.name());
         std::mem::replace(self, next)
+    }
+
+    /// `None` before the start.
+    pub(super) fn status(&self, is_failing: impl FnOnce() -> bool) -> Option<Status> {
+        Some(match self {
+            Self::Absent => return None,
+            Self::Scheduled(_) => Status::Scheduled,
+            Self::Paused { .. } => Status::Paused,
+            Self::Ended { outcome, .. } => {
+                outcome.as_ref().map_or_else(Failure::status, |_| Status::Completed)
+            }
+            _ if is_failing() => Status::Retrying,
+            Self::Active => Status::Running,
+            Self::Waiting(_) => Status::Waiting,
+        })
     }
 
     fn is_in_progress(&self) -> bool {

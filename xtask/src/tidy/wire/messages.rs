@@ -159,6 +159,7 @@ const ALSO: &[(&str, &str, &str)] = &[
     ("durable", "Details", "PROTOCOL"),
     ("durable", "Decided", "PROTOCOL"),
     ("durable", "Ran", "PROTOCOL"),
+    ("durable", "Outcome", "PROTOCOL"),
     ("durable", "Fate", "PROTOCOL"),
     ("durable", "Prepared", "FORMAT"),
     ("durable", "Header", "FORMAT"),

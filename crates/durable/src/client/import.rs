@@ -1,0 +1,76 @@
+//! Sends the rows of an import to their shards, with one request for each.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use keyed::Key;
+use shards::{KeyHash, Route};
+use tokio::time::Instant;
+
+use super::caller::Caller;
+use crate::error::Error;
+use crate::format::import::{Batch, IMPORT_VERSION, Outcome};
+use crate::format::wire::Operation;
+
+impl Caller {
+    /// The [`Target`](crate::format::import::Target) of an import, in JSON. `key` is any key of the kind.
+    #[doc(hidden)]
+    pub async fn describe_import(
+        &self,
+        kind: &str,
+        key: &str,
+        method: Option<String>,
+    ) -> Result<String, Error> {
+        let key = Key::new(kind, key)?;
+        // The version of a new store is still rising.
+        self.ready(self.0.system.time_allowed(None)).await?;
+        self.0.forget_version_below(IMPORT_VERSION);
+        if !self.0.has_version(IMPORT_VERSION, &key, self.0.deadline(None)).await? {
+            return Err(Error::unavailable(format_args!(
+                "an import needs version {IMPORT_VERSION} of the store: upgrade all members, and do not hold the version"
+            )));
+        }
+        self.0.ask_about(&key, &Operation::DescribeImport { key: key.clone(), method }).await
+    }
+
+    /// Executes an encoded [`Batch`], and returns the encoded [`Outcome`] of each row. After an error some rows may have taken effect.
+    #[doc(hidden)]
+    pub async fn import(&self, batch: &[u8], within: Duration) -> Result<Vec<u8>, Error> {
+        let batch = postcard::from_bytes(batch).map_err(|_| Error::invalid("the batch is malformed"))?;
+        Ok(shards::encode(&self.send_batch(batch, self.0.deadline(Some(within))).await?).into())
+    }
+
+    async fn send_batch(&self, mut batch: Batch, deadline: Instant) -> Result<Vec<Outcome>, Error> {
+        let mut waiting = Vec::from_iter(std::mem::take(&mut batch.rows).into_iter().enumerate());
+        let mut outcomes = BTreeMap::new();
+        while !waiting.is_empty() {
+            let shards = self.0.shards(deadline).await?;
+            let mut parts = BTreeMap::<Route, (Vec<usize>, Batch)>::new();
+            for (place, row) in waiting.drain(..) {
+                let route = shards.owner(KeyHash::of(Key::new(&batch.kind, &row.key)?.as_str()));
+                let (places, part) = parts.entry(route).or_insert_with(|| (Vec::new(), batch.clone()));
+                places.push(place);
+                part.rows.push(row);
+            }
+            let send = async |(route, (places, part)): (Route, (Vec<usize>, Batch))| {
+                let operation = Operation::Import(part);
+                let reply = self.0.ask::<Vec<Outcome>>(route, &operation, deadline).await;
+                (route, places, operation, reply)
+            };
+            for (route, places, operation, reply) in join_all(parts.into_iter().map(send)).await {
+                match (reply, operation) {
+                    (Ok(reply), _) if reply.len() == places.len() => {
+                        outcomes.extend(places.into_iter().zip(reply));
+                    }
+                    (Ok(_), _) => return Err(Error::UnreadableReply),
+                    (Err(_), Operation::Import(part)) if self.0.router.is_outdated(route) => {
+                        waiting.extend(places.into_iter().zip(part.rows));
+                    }
+                    (Err(error), _) => return Err(error),
+                }
+            }
+        }
+        Ok(outcomes.into_values().collect())
+    }
+}

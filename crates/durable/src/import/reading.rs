@@ -1,0 +1,202 @@
+//! The kind's own type reads each row. What it then writes is stored, so an imported value has the bytes that a turn would give it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use genserver::{JsonRequest, System, Tagged};
+use keyed::Key;
+use netkernel::input::quote::shortened;
+use values::cbor::Form;
+use values::stored::{self, Tree, Value, forms};
+
+use super::describe::idle_server;
+use super::foreign::Foreign;
+use super::{ImportRow, Rejection};
+use crate::collections::row_type::{RowType, no_unknown_field};
+use crate::error::Error;
+use crate::format::rows::collections::Header;
+use crate::format::rows::transactions::Values;
+use crate::format::wire::{TURN_BYTES_MAX, tagged};
+use crate::kind::AnyKind;
+use crate::leader::Leader;
+use crate::node::Node;
+use crate::server::contain;
+
+/// A row as it is stored.
+pub(super) struct Imported {
+    pub(super) state: Tagged,
+    pub(super) indexed: Values,
+    /// The id of a collection, an ordered key and a value.
+    pub(super) elements: Vec<(u64, Bytes, Bytes)>,
+    /// Whether any of its collections has an id.
+    pub(super) has_rows: bool,
+}
+
+pub(super) async fn states(
+    node: &Node,
+    kind: &dyn AnyKind,
+    rows: &[ImportRow],
+) -> Result<Vec<Result<Imported, Rejection>>, Error> {
+    let foreign = Foreign::of(kind);
+    let mut reader =
+        Reader { system: &node.system, kind, is_foreign: foreign.is_some(), types: BTreeMap::new() };
+    let mut states = Vec::with_capacity(rows.len());
+    if let Some(foreign) = foreign {
+        states.extend(foreign.read(rows).await?.into_iter().map(|row| reader.read(&row?)));
+        return Ok(states);
+    }
+    for row in rows {
+        tokio::task::coop::consume_budget().await;
+        states.push(reader.read(row));
+    }
+    Ok(states)
+}
+
+struct Reader<'a> {
+    system: &'a System,
+    kind: &'a dyn AnyKind,
+    is_foreign: bool,
+    /// By the name of a collection's type.
+    types: BTreeMap<&'static str, Option<RowType>>,
+}
+
+impl Reader<'_> {
+    fn read(&mut self, row: &ImportRow) -> Result<Imported, Rejection> {
+        let (system, kind) = (self.system, self.kind);
+        let given = kind.tagged(row.version, row.value.clone())?;
+        let (readable, ignored, collections) =
+            kind.rewrite_with_collections(system, &given, Form::Readable)?;
+        no_unknown_field(&ignored, &row.value, &readable)?;
+        let mut state = kind.tagged(None, readable)?;
+        let mut examined = kind.examine(system, &state);
+        if !examined
+            .as_ref()
+            .is_ok_and(|(_, ignored)| forms::is_certain(&state.body, Form::Readable, ignored))
+        {
+            let rewrite = |body: &[u8], form| {
+                kind.rewrite(system, &Tagged { body: Bytes::copy_from_slice(body), ..state.clone() }, form)
+            };
+            let compact = kind.rewrite(system, &given, Form::Compact).map(|(body, _)| body);
+            let both = forms::Encoded { readable: Ok(state.body.clone()), compact };
+            let body = both.choose(Form::Readable, &rewrite)?;
+            state.body = body;
+            examined = kind.examine(system, &state);
+        }
+        let (indexed, _) = examined.map_err(|unsound| unsound.to_string())?;
+        check_size(state.body.len(), || kind.compact_bytes(system, &state))?;
+        if !collections.iter().all(|(header, _)| is_sound(*header, row.ids)) {
+            return Err("the header of a collection is malformed".to_owned().into());
+        }
+        let (mut elements, mut seen) = (Vec::new(), BTreeSet::new());
+        for (place, element) in (0..).zip(&row.elements) {
+            let rejected = |reason| Rejection { element: Some(place), reason };
+            let (id, key, value) = self.element(&collections, element).map_err(rejected)?;
+            if !seen.insert((id, key.clone())) {
+                return Err(rejected("another row has the same `entry` in another spelling".to_owned()));
+            }
+            elements.push((id, key, value));
+        }
+        let has_rows = collections.iter().any(|(header, _)| header.id() > 0);
+        Ok(Imported { state, indexed, elements, has_rows })
+    }
+
+    fn element(
+        &mut self,
+        collections: &[(Header, &'static str)],
+        (id, key, value): &(u16, Bytes, Bytes),
+    ) -> Result<(u64, Bytes, Bytes), String> {
+        let id = u64::from(*id);
+        let collection = collections.iter().find(|(header, _)| id > 0 && header.id() == id);
+        let &(_, name) = collection.ok_or("the state has no such collection")?;
+        let of = match self.is_foreign {
+            true => Some(RowType::of::<Value, Value>()),
+            false => *self.types.entry(name).or_insert_with(|| self.kind.row_type(name)),
+        };
+        let of = of.ok_or(
+            "the type of this collection is unknown: derive `Wire` for each struct that contains it",
+        )?;
+        let read = || -> Result<_, String> {
+            let key = (of.key)(key).map_err(|reason| format!("`entry`: {reason}"))?;
+            Ok((key, (of.value)(value)?))
+        };
+        let (key, value) = contain(|| self.system.scope(read)).map_err(|_| "decoding it panicked")??;
+        check_size(value.len(), || None)?;
+        Ok((id, key, value))
+    }
+}
+
+/// As in a turn, the field names of a state do not count.
+fn check_size(bytes: usize, without_names: impl FnOnce() -> Option<usize>) -> Result<(), String> {
+    let max = TURN_BYTES_MAX - ROW_BYTES;
+    if bytes <= max || (bytes <= ImportRow::BYTES_MAX && without_names().is_some_and(|bytes| bytes <= max)) {
+        return Ok(());
+    }
+    Err(format!("it has {bytes} bytes, and the limit is {max}"))
+}
+
+/// A collection without an id has no rows.
+fn is_sound(header: Header, ids: u16) -> bool {
+    match header {
+        Header::Log { id: 0, first, next } => first == next,
+        Header::Map { id: 0, len } => len == 0,
+        header => header.id() <= ids.into(),
+    }
+}
+
+/// The message of a call. Each argument has a line of its own, so the position in an error shows which one is at fault.
+pub(super) fn message(method: &str, row: &ImportRow) -> Result<JsonRequest, Rejection> {
+    let text = match stored::decode(&row.value)? {
+        Tree::Map(arguments) => {
+            let line = |(name, value): &(Tree, Tree)| format!("\n{}:{value}", Tree::Text(name.name()));
+            format!("{{{}\n}}", Vec::from_iter(arguments.iter().map(line)).join(","))
+        }
+        other => other.to_string(),
+    };
+    Ok(JsonRequest { tag: method.to_owned(), version: None, text: text + JsonRequest::STRICT })
+}
+
+/// Whether the kind can read these messages. No handler runs.
+pub(super) async fn check_calls(
+    leader: &Arc<Leader>,
+    kind: &dyn AnyKind,
+    keys: &[Key],
+    messages: Vec<Result<JsonRequest, Rejection>>,
+    is_cast: bool,
+) -> Result<Vec<Result<(), Rejection>>, Error> {
+    let Some(key) = keys.first() else { return Ok(Vec::new()) };
+    let (server, _) = idle_server(leader, kind, key)?;
+    let mut checked = Vec::with_capacity(messages.len());
+    for message in messages {
+        tokio::task::coop::consume_budget().await;
+        let request = match message {
+            Ok(request) => request,
+            Err(rejection) => {
+                checked.push(Err(rejection));
+                continue;
+            }
+        };
+        let message = tagged(&request);
+        let result = match kind.options().check_foreign_cast(&message) {
+            Some(check) => check.await,
+            None => server.check_json(&message, is_cast),
+        };
+        checked.push(result.map_err(|error| with_argument(&request.text, &error.to_string()).into()));
+    }
+    Ok(checked)
+}
+
+/// Replaces the position in an error about a [`message`] with the name of its argument.
+fn with_argument(text: &str, error: &str) -> String {
+    let Some((reason, position)) = error.rsplit_once(" at line ") else { return shortened(error) };
+    let reason = reason.split_once(" cannot be read: ").map_or(reason, |(_, reason)| reason);
+    let number = position.split(' ').next().and_then(|number| number.parse::<usize>().ok());
+    let line = number.and_then(|number| text.lines().nth(number.checked_sub(1)?));
+    match line.and_then(|line| line.strip_prefix('"')?.split_once('"')) {
+        Some((name, _)) => shortened(&format!("`{name}`: {reason}")),
+        None => shortened(reason),
+    }
+}
+
+/// What a turn writes besides a value: the row's key, and a receipt.
+const ROW_BYTES: usize = 2 << 10;
