@@ -73,6 +73,12 @@ pub(crate) fn kind(
         let revision = format!("{} {fields:?}", env!("CARGO_PKG_VERSION"));
         kind = kind.index_with_revision(&name, &revision, move |state: &Hosted| state.indexed(&fields));
     }
+    let importer = home.clone();
+    kind = kind.import_through(move |request| {
+        let work = Work::new("read_import", 0, importer.kind.to_string(), Some(request));
+        let queue = Arc::clone(&importer.queue);
+        async move { queue.ask(work, CHECKED_WITHIN).await }
+    });
     Ok(kind.check_json_casts_async(move |request| {
         let message = json!([request.tag, request.text]).to_string();
         let (queue, work) =

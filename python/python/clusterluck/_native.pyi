@@ -22,7 +22,9 @@ class UnderWay:
 
 @final
 class Work:
-    verb: Literal["call", "cast", "begin", "save", "rest", "merge", "turn", "check", "consume", "task", "log"]
+    verb: Literal[
+        "call", "cast", "begin", "save", "rest", "merge", "turn", "check", "consume", "read_import", "task", "log"
+    ]
     server: int
     name: str
     key: str

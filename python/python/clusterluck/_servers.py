@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from clusterluck import _types, _values
+from clusterluck import _importing, _types, _values
 from clusterluck._collections import Rows
 from clusterluck._coroutines import Coroutines, NodeClosed
 from clusterluck._handlers import Handlers, Refused
@@ -120,6 +120,10 @@ class Servers:
         """A batch of changes for the consumer of a feed."""
         (field, consumer), batch = _values.load(work.text or "")
         self.durable_kinds[work.name].consume(field, consumer, batch)
+
+    def read_import(self, work: Work) -> object:
+        """A request of an import into a durable kind."""
+        return _importing.answer(self.durable_kinds[work.name], _values.load(work.text or ""))
 
 
 def _saved(state: object, kind: str) -> _values.Encoded:
