@@ -22,7 +22,7 @@
 //! The layers are listed from the bottom up. No module imports from a later layer, and imports form no cycle.
 //!
 //! 1. Output. [`output`] and [`render`] print the answers, [`output_file`] writes files, and [`log`] writes to standard error.
-//!    [`usage`] formats usage errors, and [`clock`] reads the wall clock.
+//!    [`usage`] formats usage errors, and [`clock`] reads the wall clock. [`datafiles`] has the formats of export and import.
 //! 2. Options. [`args`] has the options of every command, and [`values`] parses their values.
 //! 3. One node. [`client`] is the session with a node. [`cookie`] and [`tls`] load its credentials.
 //! 4. The cluster. [`all_members`] runs a command on all members. [`survey`] collects their reports, and [`doctor`] diagnoses them.
@@ -41,6 +41,7 @@ mod command_line;
 mod commands;
 mod confirmation;
 mod cookie;
+mod datafiles;
 mod demo;
 mod doctor;
 mod echo;

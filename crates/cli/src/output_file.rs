@@ -5,7 +5,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use tempfile::{Builder, TempPath};
+use tempfile::{Builder, TempDir, TempPath};
 
 /// A file that is being written. On Unix only its owner can read it.
 ///
@@ -84,20 +84,53 @@ impl OutputFile {
             // FAT and some network file systems have only the plain rename.
             failed.path.persist(&target)?;
         }
-        #[cfg(unix)]
-        if let Err(error) = File::open(directory(&target)).and_then(|directory| directory.sync_all()) {
-            // A directory may be closed to reading, and some file systems cannot sync one.
-            if !matches!(
-                error.kind(),
-                ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported
-            ) {
-                return Err(io::Error::other(format!(
-                    "it may not survive a power loss: cannot sync its directory: {error}"
-                )));
-            }
-        }
-        Ok(())
+        sync_directory(&target)
     }
+}
+
+/// A new folder that is being filled. Dropping it leaves nothing, and a killed process leaves a hidden one.
+#[derive(Debug)]
+pub(crate) struct OutputFolder {
+    temporary: TempDir,
+    target: PathBuf,
+}
+
+impl OutputFolder {
+    pub(crate) fn new(path: &Path) -> io::Result<Self> {
+        if fs::symlink_metadata(path).is_ok() {
+            return Err(io::Error::new(ErrorKind::AlreadyExists, "it exists"));
+        }
+        Ok(Self {
+            temporary: Builder::new().prefix(PREFIX).tempdir_in(directory(path))?,
+            target: path.to_owned(),
+        })
+    }
+
+    /// Where its files are written.
+    pub(crate) fn path(&self) -> &Path {
+        self.temporary.path()
+    }
+
+    /// Gives it its name. Its files must be finished. It blocks.
+    pub(crate) fn finish(mut self) -> io::Result<()> {
+        fs::rename(self.temporary.path(), &self.target)?;
+        self.temporary.disable_cleanup(true);
+        sync_directory(&self.target)
+    }
+}
+
+/// Makes the name of a new file or folder durable.
+fn sync_directory(target: &Path) -> io::Result<()> {
+    if cfg!(unix)
+        && let Err(error) = File::open(directory(target)).and_then(|directory| directory.sync_all())
+        // A directory may be closed to reading, and some file systems cannot sync one.
+        && !matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported)
+    {
+        return Err(io::Error::other(format!(
+            "it may not survive a power loss: cannot sync its directory: {error}"
+        )));
+    }
+    Ok(())
 }
 
 fn directory(path: &Path) -> &Path {

@@ -5,9 +5,11 @@ mod backup;
 mod data;
 mod delete;
 pub(crate) mod documents;
+mod export;
 mod factor;
 pub(super) mod follow;
 mod growth;
+mod import;
 mod past;
 mod transactions;
 
@@ -25,10 +27,12 @@ use self::backup::{Restore, back_up};
 use self::data::Data;
 pub(super) use self::data::{ask, continuation};
 use self::delete::Delete;
+use self::export::Export;
 use self::factor::ReplicationFactor;
 pub(super) use self::factor::await_replacements;
 use self::follow::{Events, Follow};
 use self::growth::{Grow, Split};
+use self::import::Import;
 use self::past::{PutBack, SwitchArchive, Writable};
 use self::transactions::{Atomically, Resolve};
 use super::call::check;
@@ -51,6 +55,8 @@ pub(crate) struct Durable {
 enum Action {
     #[command(flatten)]
     Online(Online),
+    /// Write states, rows of collections or runs as JSON Lines or CSV, from the store, a backup or an archive
+    Export(Export),
     /// Found a new store from a backup or an archive, in the data directory of a node that is not running
     Restore(Restore),
     /// List the times to which an archive can restore the store, and verify it; it needs no node
@@ -111,6 +117,8 @@ enum Online {
         /// The file to create
         file: PathBuf,
     },
+    /// Store the rows of JSON Lines or CSV as states, or call a method with each
+    Import(Box<Import>),
     /// Give keys the states that they had at an earlier time, from the archive, while the store serves
     PutBack(PutBack),
     /// Let a store that was restored with --read-only accept changes, and run all that is due
@@ -134,7 +142,11 @@ enum Online {
 impl Durable {
     /// Whether it reads standard input.
     pub(super) fn is_piped(&self) -> bool {
-        matches!(&self.action, Some(Action::Online(Online::Atomically(parts))) if parts.is_piped())
+        match &self.action {
+            Some(Action::Online(Online::Atomically(parts))) => parts.is_piped(),
+            Some(Action::Online(Online::Import(import))) => import.is_piped(),
+            _ => false,
+        }
     }
 
     /// Whether only an interrupt ends it.
@@ -148,6 +160,7 @@ impl Durable {
     pub(super) async fn run(self, options: &Options, format: Format) -> Result<()> {
         let online = match self.action {
             Some(Action::Restore(restore)) => return restore.run(format).await?.print(format),
+            Some(Action::Export(export)) => return export.run(options, format).await?.print(format),
             Some(Action::Archive(archive)) => return archive.run(format).await?.print(format),
             Some(Action::Online(online)) => Some(online),
             None => None,
@@ -174,6 +187,7 @@ impl Durable {
             Some(Online::Retry { kind, key }) => retry(&session, control::RetryFailing { kind, key }).await,
             Some(Online::EndTurn { kind, key }) => end_turn(&session, control::EndTurn { kind, key }).await,
             Some(Online::Backup { file }) => back_up(&session, &file, format).await,
+            Some(Online::Import(import)) => import.run(&session).await,
             Some(Online::PutBack(put_back)) => put_back.run(&session).await,
             Some(Online::Writable(writable)) => writable.run(&session).await,
             Some(Online::SwitchArchive(switch)) => switch.run(&session).await,

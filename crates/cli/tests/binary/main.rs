@@ -8,6 +8,7 @@ mod bad_input;
 mod browser;
 mod calls;
 mod commands;
+mod data_files;
 mod demo;
 mod disk;
 mod doctor;

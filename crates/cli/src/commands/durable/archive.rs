@@ -91,7 +91,7 @@ pub(super) async fn restore(
 }
 
 /// A reader retries for minutes, which must not look like a hang.
-fn with_warnings(archive: &Archive) -> Archive {
+pub(super) fn with_warnings(archive: &Archive) -> Archive {
     archive.clone().on_retry(|error| {
         ProgressBar::erase();
         output::warn(&format!("retrying: {error}"));
@@ -107,7 +107,7 @@ fn table(periods: &[Period]) -> Table {
     table
 }
 
-fn progress(format: Format) -> impl FnMut(Transfer) + Send {
+pub(super) fn progress(format: Format) -> impl FnMut(Transfer) + Send {
     let mut bar = ProgressBar::new(format);
     move |Transfer { bytes, bytes_total, .. }| {
         bar.show(bytes, bytes_total, || {

@@ -328,6 +328,43 @@ document! {
     struct Removed { removed: bool as [true] }
     struct Skipped { skipped: bool as [true] }
     struct Rescanning { rescanning: bool as [true] }
+    /// durable export
+    struct Exported {
+        files: Vec<ExportedFile>,
+        /// The point of an archive; null for the store or a backup.
+        time: Option<String>,
+    }
+    struct ExportedFile {
+        /// A kind, KIND/FIELD or workflow:KIND.
+        name: String,
+        path: String,
+        rows: u64,
+    }
+    /// durable import; the exit code is 1 if a row is rejected
+    struct Imported {
+        /// true: nothing has changed.
+        dry_run: bool,
+        /// The rows that were read, also those of collections.
+        rows: u64,
+        /// The states or calls that have taken effect.
+        stored: u64,
+        /// The keys that had a state, which is unchanged.
+        kept: u64,
+        /// The states or calls that an earlier import or attempt has applied.
+        repeated: u64,
+        /// The rows with a problem.
+        rejected: u64,
+        /// The first 1,000.
+        problems: Vec<ImportProblem>,
+    }
+    struct ImportProblem {
+        file: String,
+        /// Where the row begins, from 1.
+        line: u64,
+        /// null: it is about the whole row.
+        column: Option<String>,
+        reason: String,
+    }
     /// durable delete
     struct Deleted {
         /// The keys that had a state.

@@ -1,0 +1,146 @@
+use std::io::Cursor;
+
+use ::values::signature::{Member, Structure, TimeKind};
+use proptest::prelude::*;
+
+use super::columns::Exported;
+use super::convert::Converter;
+use super::records::{Dialect, Record, Records};
+use super::times::Calendar;
+use super::{Fault, KEY, ROW_BYTES_MAX, csv};
+
+fn read(bytes: impl Into<Vec<u8>>) -> Result<Vec<Record>, Fault> {
+    let dialect = Dialect { key_column: KEY.to_owned(), null: None, guards_formulas: true };
+    Records::open(Cursor::new(bytes.into()), &dialect)?.collect()
+}
+
+/// The key and the name of each row.
+fn names(bytes: impl Into<Vec<u8>>) -> Vec<[String; 2]> {
+    let cells =
+        |mut record: Record| [KEY, "name"].map(|name| record.take(name).unwrap().cell.text().to_owned());
+    read(bytes).unwrap().into_iter().map(cells).collect()
+}
+
+fn place_of_fault(bytes: impl Into<Vec<u8>>) -> (u64, Option<String>) {
+    let Fault { line, column, .. } = read(bytes).unwrap_err();
+    (line, column)
+}
+
+fn customer() -> Structure {
+    let member = |name: &str, of| Member { names: vec![name.to_owned()], of };
+    Structure::Struct(vec![
+        member("zip", Structure::Text),
+        member("units", Structure::Integer { min: 0, max: u64::MAX.into() }),
+        member("total", Structure::Decimal),
+        member("since", Structure::Time(TimeKind::SystemTime)),
+        member("tags", Structure::List(Box::new(Structure::Any))),
+    ])
+}
+
+/// The JSON of the first row, or the column of its first fault.
+fn converted(file: &str) -> Result<String, String> {
+    let mut record = read(file).unwrap().remove(0);
+    record.take(KEY);
+    let mut converter = Converter::new(Calendar::default(), None, !file.contains(';'));
+    let value = converter.record(&record, &customer());
+    value.map(|tree| tree.to_string()).map_err(|faults| faults[0].column.clone().unwrap())
+}
+
+#[test]
+fn a_table_is_the_same_however_it_was_saved() {
+    let plain = "key,name\na,Zoë\nb,\"x\ny\"\n";
+    let utf_16 =
+        |unit: fn(u16) -> [u8; 2]| Vec::from_iter(format!("\u{feff}{plain}").encode_utf16().flat_map(unit));
+    let texts = [
+        plain.to_owned(),
+        format!("\u{feff}{plain}"),
+        plain.replace('\n', "\r\n"),
+        plain.replace('\n', "\r"),
+        plain.replace(',', ";"),
+        plain.replace(',', "\t"),
+        plain.trim_end().to_owned(),
+        plain.replace("key,name", "Key , NAME"),
+        format!("Customers, as of May\n\n{plain},\n\n"),
+        format!("sep=;\n{}", plain.replace(',', ";")),
+        plain.replace("b,", "key,name\nb,"),
+        "\u{feff}{\"key\":\"a\",\"name\":\"Zoë\"}\r\n\r\n{\"Name\":\"x\\ny\",\"key\":\"b\"}".to_owned(),
+    ];
+    for file in
+        texts.map(String::into_bytes).into_iter().chain([utf_16(u16::to_le_bytes), utf_16(u16::to_be_bytes)])
+    {
+        assert_eq!(
+            names(file.clone()),
+            [["a", "Zoë"], ["b", "x\ny"]],
+            "{:?}",
+            String::from_utf8_lossy(&file)
+        );
+    }
+}
+
+#[test]
+fn a_broken_row_is_named_by_line_and_column() {
+    let in_name = |line| (line, Some("name".to_owned()));
+    assert_eq!(place_of_fault("key,name\na,\"two\nlines\"\n\nb,\"open\nc,d\n"), in_name(5));
+    assert_eq!(place_of_fault("key,name\na,\"say \"hi\"\"\n"), in_name(2));
+    assert_eq!(place_of_fault("key,name\na\n"), in_name(2));
+    assert_eq!(place_of_fault(&b"key,name\na,Zo\xeb\n"[..]), in_name(2));
+    assert_eq!(place_of_fault("key,name,name\n"), in_name(1));
+    assert_eq!(place_of_fault("key,name\na,Smith, Jo\n"), (2, Some("3".to_owned())));
+    assert_eq!(place_of_fault("{\"key\":\"a\"}\n{\"key\":\n"), (2, None));
+}
+
+#[test]
+fn a_row_without_an_end_is_not_read_to_its_end() {
+    for start in ["key,name\na,\"", "{\"key\":\""] {
+        let dialect = Dialect { key_column: KEY.to_owned(), null: None, guards_formulas: true };
+        let endless = std::io::Read::chain(start.as_bytes(), std::io::repeat(b'x'));
+        let fault = Records::open(endless, &dialect).unwrap().next().unwrap().unwrap_err();
+        assert!(fault.reason.contains(&ROW_BYTES_MAX.to_string()), "{fault:?}");
+    }
+}
+
+#[test]
+fn the_type_of_a_field_decides_how_its_cell_is_read() {
+    let json = converted("key,zip,units,total\na,007,18446744073709551615,0.10\n").unwrap();
+    assert_eq!(json, r#"{"zip":"007","units":18446744073709551615,"total":"0.10"}"#);
+    assert_eq!(converted("key;total\na;1.234,50\n").unwrap(), r#"{"total":"1234.50"}"#);
+}
+
+#[test]
+fn a_cell_with_two_meanings_or_lost_digits_is_rejected() {
+    let cells =
+        [("total", "1.234"), ("units", "1.8E+19"), ("since", "01/02/2026"), ("since", "2026-01-02 10:00")];
+    for (column, cell) in cells {
+        assert_eq!(converted(&format!("key;{column}\na;{cell}\n")), Err(column.to_owned()), "{cell}");
+    }
+}
+
+#[test]
+fn a_formula_is_exported_as_text_and_a_negative_decimal_as_it_is() {
+    for (text, cell) in [("=1+1", r#""'=1+1""#), ("-A1", r#""'-A1""#), ("-1.50", r#""-1.50""#)] {
+        let mut written = String::new();
+        csv::write_cell(&Exported::Text(text.to_owned()), true, &mut written);
+        assert_eq!(written, cell);
+    }
+}
+
+proptest! {
+    #[test]
+    fn every_text_survives_csv(text in "['=+@\"\r\n\t,; a1é-]{0,6}") {
+        let mut file = "key,name\n\"a\",".to_owned();
+        csv::write_cell(&Exported::Text(text.clone()), true, &mut file);
+        prop_assert_eq!(names(file), [["a".to_owned(), text]]);
+    }
+
+    #[test]
+    fn no_file_causes_a_panic(
+        start in "(key,zip,units,total,since,tags\na,|key;since\na;|key;total\na;|\\{\"key\":1,\"tags\":|)",
+        text in "[\"\r\n,;:/.+eTZ\\[\\]{} 0-9é-]{0,40}",
+        bytes in prop::collection::vec(any::<u8>(), 0..3),
+    ) {
+        for mut record in read([start.as_bytes(), text.as_bytes(), &bytes].concat()).unwrap_or_default() {
+            record.take(KEY);
+            let _any_outcome = Converter::new(Calendar::default(), None, true).record(&record, &customer());
+        }
+    }
+}

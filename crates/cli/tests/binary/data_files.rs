@@ -1,0 +1,142 @@
+//! `durable export` and `durable import`, on the kinds of a program.
+
+mod exporting;
+mod importing;
+mod round_trip;
+
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clusterluck::app::prelude::*;
+use clusterluck::workflow::names::View;
+use rust_decimal::Decimal;
+use serde_json::Value;
+use tokio::process::Command;
+use tokio::sync::watch;
+
+use self::round_trip::{HOLDERS, Holder};
+use crate::schemas::assert_valid;
+use crate::support::{Place, Run, finished};
+
+const ACCOUNTS: Server<Account> = Server::named("accounts");
+const BY_INITIAL: Index<Account, String> =
+    ACCOUNTS.index("initial", |account| vec![account.owner.chars().take(1).collect()]);
+const QUOTE: Flow<Decimal, Decimal> = Flow::named("quote");
+const PRICE: View<Decimal> = QUOTE.view();
+const ACCEPT: Signal<bool> = Signal::named("accept");
+const PATIENCE: Duration = Duration::from_secs(100);
+
+#[derive(Debug, Default, Serialize, Deserialize, Wire)]
+struct Account {
+    owner: String,
+    cents: i64,
+    #[serde(default)]
+    notes: Log<String>,
+    #[serde(default)]
+    limits: Map<u32, Decimal>,
+}
+
+/// A handler waits for it to be `Open`.
+#[derive(Clone, Copy, PartialEq)]
+enum Gate {
+    Closed,
+    Reached,
+    Open,
+}
+
+#[clusterluck::server]
+impl Account {
+    async fn add(&mut self, cents: i64) -> Result<i64, String> {
+        self.cents = self.cents.checked_add(cents).ok_or("too much")?;
+        Ok(self.cents)
+    }
+
+    async fn note(&mut self, text: String, limit: Decimal) {
+        self.limits.insert(7, limit).await;
+        self.notes.push(text);
+    }
+
+    /// Keeps its key busy.
+    async fn wait(&self, cx: &mut Cx<Self>) {
+        let gate = cx.resource::<Arc<watch::Sender<Gate>>>().unwrap();
+        gate.send_replace(Gate::Reached);
+        gate.subscribe().wait_for(|gate| *gate == Gate::Open).await.unwrap();
+    }
+}
+
+async fn quote(wf: Workflow, price: Decimal) -> Result<Decimal, Failure> {
+    wf.set_view(PRICE, &price);
+    wf.receive(ACCEPT).await?;
+    Ok(price + price)
+}
+
+/// A node with several shards, and the folder of its commands.
+struct Store {
+    node: Node,
+    gate: Arc<watch::Sender<Gate>>,
+    place: Place,
+}
+
+impl Store {
+    async fn start() -> Self {
+        let (place, gate) = (Place::new(), Arc::new(watch::Sender::new(Gate::Closed)));
+        let builder = Cluster::builder("a").cookie_file(place.cookie()).data_dir(place.path().join("a"));
+        let app =
+            App::new().founder("a").shards(3).server(ACCOUNTS).index(BY_INITIAL).server::<Holder>(HOLDERS);
+        let app = app.workflow(QUOTE, quote).signal(QUOTE, ACCEPT).resource(Arc::clone(&gate));
+        let node = app.start(builder).await.unwrap();
+        node.store().ready(PATIENCE).await.unwrap();
+        Self { node, gate, place }
+    }
+
+    /// `durable` with these words.
+    fn command(&self, words: &str) -> Command {
+        let address = self.node.address().to_string();
+        let mut command = self.place.towards(address.rsplit(':').next().unwrap());
+        command.current_dir(self.place.path()).args(["--timeout", "100s", "durable"]).args(words.split(' '));
+        command
+    }
+
+    async fn run(&self, words: &str) -> Run {
+        finished(&mut self.command(words)).await
+    }
+
+    /// The data of a command, and whether it has succeeded.
+    async fn answer(&self, words: &str) -> (Value, bool) {
+        let run = self.run(words).await;
+        let mut document = run.document();
+        assert!(document["data"].is_object(), "{words}: {run:?}");
+        assert_valid("durable", &document);
+        (document["data"].take(), run.success)
+    }
+
+    async fn data(&self, words: &str) -> Value {
+        let (data, has_succeeded) = self.answer(words).await;
+        assert!(has_succeeded, "{words}: {data}");
+        data
+    }
+
+    /// The rows that an export prints.
+    async fn exported(&self, words: &str) -> Vec<Value> {
+        let run = self.run(&format!("export {words}")).await;
+        assert!(run.success, "{run:?}");
+        run.documents()
+    }
+
+    async fn balances(&self) -> Vec<i64> {
+        self.exported("accounts").await.iter().map(|row| row["cents"].as_i64().unwrap()).collect()
+    }
+
+    async fn add(&self, key: &str, cents: i64) {
+        self.node.get(ACCOUNTS).key(key).add(cents).timeout(PATIENCE).await.unwrap().unwrap();
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.place.path().join(name), text).unwrap();
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.place.path().join(name)).unwrap()
+    }
+}

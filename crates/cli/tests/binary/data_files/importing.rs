@@ -1,0 +1,137 @@
+use std::fmt::Write as _;
+
+use serde_json::{Value, json};
+
+use super::{ACCOUNTS, AccountMethods, BY_INITIAL, Gate, PATIENCE, Store};
+use crate::support::{eventually, piped, running};
+
+/// More calls, or states of 600 bytes, than are on their way at once.
+const ROWS: usize = 5_000;
+
+fn counts(answer: &Value) -> [u64; 3] {
+    ["stored", "kept", "repeated"].map(|name| answer[name].as_u64().unwrap())
+}
+
+fn places(answer: &Value) -> Value {
+    answer["problems"].as_array().unwrap().iter().map(|one| json!([one["line"], one["column"]])).collect()
+}
+
+fn table(header: &str, rows: usize, row: impl Fn(usize) -> String) -> String {
+    (0..rows).fold(format!("{header}\n"), |mut text, number| {
+        writeln!(text, "{}", row(number)).unwrap();
+        text
+    })
+}
+
+/// Kills an import that has stored its first row, and cannot end because the key `0001` is busy.
+async fn kill_midway(store: &Store, words: &str) {
+    let busy = async { store.node.get(ACCOUNTS).key("0001").wait().timeout(PATIENCE).await.unwrap() };
+    let kill = async {
+        store.gate.subscribe().wait_for(|gate| *gate == Gate::Reached).await.unwrap();
+        let mut import = running(&mut store.command(words));
+        eventually("a row is stored", async || !store.exported("accounts --prefix 0000").await.is_empty())
+            .await;
+        import.kill();
+        store.gate.send_replace(Gate::Open);
+    };
+    tokio::join!(busy, kill);
+}
+
+#[tier::slow]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_import_of_states_is_completed_by_its_repetition_and_undoes_no_later_change() {
+    for words in ["import accounts in.csv", "import accounts in.csv --replace"] {
+        let store = Store::start().await;
+        let owner = "x".repeat(600);
+        store.write("in.csv", &table("key,owner,cents", ROWS, |key| format!("{key:04},{owner},1")));
+        kill_midway(&store, words).await;
+        store.add("0000", 10).await;
+
+        let [stored, kept, repeated] = counts(&store.data(words).await);
+        assert!(stored > 0 && kept + repeated > 0 && stored + kept + repeated == ROWS as u64);
+        assert_eq!(store.balances().await, [vec![11], vec![1; ROWS - 1]].concat(), "{words}");
+    }
+}
+
+#[tier::slow]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_import_of_calls_that_is_repeated_applies_each_row_once() {
+    let (store, words) = (Store::start().await, "import accounts in.csv --method add");
+    // Equal rows are separate calls.
+    store.write("in.csv", &table("key,cents", ROWS, |row| format!("{:04},1", row % (ROWS / 5))));
+    kill_midway(&store, words).await;
+
+    let [stored, _, repeated] = counts(&store.data(words).await);
+    assert!(stored > 0 && repeated > 0 && stored + repeated == ROWS as u64);
+    assert_eq!(store.balances().await, [5; ROWS / 5]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_count_again_only_under_a_new_id_and_a_refusal_names_its_line() {
+    let store = Store::start().await;
+    store.write("in.csv", &format!("key,cents\nada,2\nada,{}\nada,2\n", i64::MAX));
+    for (more, expected, balance) in [("", [2, 0, 0], 4), ("", [0, 0, 2], 4), (" --id may", [2, 0, 0], 8)] {
+        let (answer, has_succeeded) =
+            store.answer(&format!("import accounts in.csv --method add{more}")).await;
+        assert_eq!((counts(&answer), places(&answer), has_succeeded), (expected, json!([[3, null]]), false));
+        assert_eq!(store.balances().await, [balance]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_existing_key_stays_unless_it_is_replaced_and_indexes_follow() {
+    let store = Store::start().await;
+    let owned = async || {
+        let found = store.node.get(BY_INITIAL).prefix(&"A").timeout(PATIENCE).take(10).await;
+        found.unwrap().len()
+    };
+    store.add("a", 5).await;
+    store.write("in.csv", "\u{feff}Id;Owner;Amount\r\na;Ada;1\r\nb;Ada;2\r\n");
+    let words = "import accounts in.csv --key-column id --rename amount=cents";
+    store.data(&format!("{words} --dry-run")).await;
+    assert_eq!(store.balances().await, [5]);
+
+    assert_eq!(counts(&store.data(words).await), [1, 1, 0]);
+    assert_eq!((store.balances().await, owned().await), (vec![5, 2], 1));
+    assert_eq!(counts(&store.data(&format!("{words} --replace")).await), [2, 0, 0]);
+    assert_eq!((store.balances().await, owned().await), (vec![1, 2], 2));
+    // The running server has the new state too.
+    store.add("a", 10).await;
+    assert_eq!(store.balances().await, [11, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_bad_row_is_named_and_none_is_stored() {
+    let store = Store::start().await;
+    let file = "key,owner,cents\ngood,Ada,1\nb,Bob,many\nc,Cy,\n,Di,4\ngood,Ada,2\n";
+    let run = piped(&mut store.command("import accounts -"), file.as_bytes()).await;
+    assert!(!run.success);
+    assert_eq!(places(&run.document()["data"]), json!([[3, "cents"], [4, "cents"], [5, "key"], [6, "key"]]));
+    assert_eq!(store.balances().await, [0; 0]);
+
+    store.write("in.csv", "key,owner,cents,colour\na,Ada,1,red\n");
+    assert_eq!(places(&store.answer("import accounts in.csv").await.0), json!([[1, "colour"]]));
+    assert_eq!(counts(&store.data("import accounts in.csv --ignore colour").await), [1, 0, 0]);
+}
+
+#[tier::slow]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_with_more_rows_than_a_batch_is_imported_whole_and_replaces_the_old_rows() {
+    let store = Store::start().await;
+    store.write("in.csv", "key,owner,cents\nada,Ada,1\n");
+    let words = "import accounts in.csv --replace --rows notes=notes.csv --rows limits=limits.csv";
+    for rows in [2_500, 3] {
+        store.write("notes.csv", &table("key,value", rows, |row| format!("ada,note {row}")));
+        store.write("limits.csv", &table("key,entry,value", rows, |row| format!("ada,{row},0.{row}")));
+        store.data(words).await;
+        let row = |entry: usize, value: String| json!({"key": "ada", "entry": entry, "value": value});
+        let notes = Vec::from_iter((0..rows).map(|at| row(at, format!("note {at}"))));
+        let limits = Vec::from_iter((0..rows).map(|at| row(at, format!("0.{at}"))));
+        assert_eq!(
+            (store.exported("accounts/notes").await, store.exported("accounts/limits").await),
+            (notes, limits)
+        );
+    }
+    store.node.get(ACCOUNTS).key("ada").note("next".to_owned(), 1.into()).await.unwrap();
+    assert_eq!(store.exported("accounts/notes").await[3], json!({"key": "ada", "entry": 3, "value": "next"}));
+}
