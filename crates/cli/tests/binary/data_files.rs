@@ -83,7 +83,7 @@ impl Store {
         let (place, gate) = (Place::new(), Arc::new(watch::Sender::new(Gate::Closed)));
         let builder = Cluster::builder("a").cookie_file(place.cookie()).data_dir(place.path().join("a"));
         let app =
-            App::new().founder("a").shards(3).server(ACCOUNTS).index(BY_INITIAL).server::<Holder>(HOLDERS);
+            App::new().founder("a").shards(4).server(ACCOUNTS).index(BY_INITIAL).server::<Holder>(HOLDERS);
         let app = app.workflow(QUOTE, quote).signal(QUOTE, ACCEPT).resource(Arc::clone(&gate));
         let node = app.start(builder).await.unwrap();
         node.store().ready(PATIENCE).await.unwrap();

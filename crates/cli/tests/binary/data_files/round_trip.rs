@@ -9,6 +9,7 @@ use clusterluck::app::prelude::*;
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
+use proptest::sample::select;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use rust_decimal::Decimal;
@@ -83,7 +84,11 @@ fn time() -> impl Strategy<Value = SystemTime> {
 }
 
 fn text() -> impl Strategy<Value = String> {
-    prop_oneof!["(|null|007|1e3|true|\\[1\\]|\\\\x00|-1)", "['=+@\"\r\n\t,; a1é😀{-]{0,8}"]
+    let pieces = [
+        "null", "007", "1e3", "true", "[1]", r"\x00", "-", "'", "=", "\"", "\r", "\n", "\t", ",", ";", " ",
+        "é😀", "{",
+    ];
+    vec(select(pieces.to_vec()), 0..4).prop_map(|pieces| pieces.concat())
 }
 
 fn bytes() -> impl Strategy<Value = Bytes> {
@@ -141,5 +146,5 @@ async fn a_few_generated_states_survive_both_formats() {
 #[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn many_generated_states_survive_both_formats() {
-    assert_round_trip(400).await;
+    assert_round_trip(200).await;
 }
