@@ -1,4 +1,4 @@
-"""Describes a durable kind for `clusterluck durable import`, and reads its rows. `import/foreign.rs` has the requests."""
+"""Describes a durable kind for an import, and reads its rows. `import/foreign.rs` has the requests."""
 
 import enum
 from collections.abc import Mapping, Sequence
@@ -72,7 +72,9 @@ def _structure(hint: Any, within: tuple[Any, ...]) -> object:
         return {"Enum": [{"names": [name], "of": "Unit"} for name in names]} if is_text else "Any"
     if is_typeddict(origin) or _types.field_names(origin) is not None:
         hints, names = _types.hints(of), _types.field_names(origin)
-        keys = {name: [name] for name in hints} if names is None else {name: _models.keys(origin, name) for name in names}
+        keys = (
+            {name: [name] for name in hints} if names is None else {name: _models.keys(origin, name) for name in names}
+        )
         return {"Struct": [{"names": each, "of": _structure(hints[name], within)} for name, each in keys.items()]}
     parts = [_structure(part, within) for part in get_args(of) if part is not ...]
     if origin is tuple and parts and ... not in get_args(of):
