@@ -103,10 +103,13 @@ async fn an_existing_key_stays_unless_it_is_replaced_and_indexes_follow() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_bad_row_is_named_and_none_is_stored() {
     let store = Store::start().await;
-    let file = "key,owner,cents\ngood,Ada,1\nb,Bob,many\nc,Cy,\n,Di,4\ngood,Ada,2\n";
+    let file = "key,owner,cents\ngood,Ada,1\nb,Bob,many\nc,Cy,\n,Di,4\ngood,Ada,2\nTotal,,7\n";
     let run = piped(&mut store.command("import accounts -"), file.as_bytes()).await;
     assert!(!run.success);
-    assert_eq!(places(&run.document()["data"]), json!([[3, "cents"], [4, "cents"], [5, "key"], [6, "key"]]));
+    assert_eq!(
+        places(&run.document()["data"]),
+        json!([[3, "cents"], [4, "cents"], [5, "key"], [6, "key"], [7, "key"]])
+    );
     assert_eq!(store.balances().await, [0; 0]);
 
     store.write("in.csv", "key,owner,cents,colour\na,Ada,1,red\n");

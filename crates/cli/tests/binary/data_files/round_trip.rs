@@ -117,8 +117,10 @@ prop_compose! {
 }
 
 async fn assert_round_trip(keys: usize) {
-    let cases = btree_map("[a-c=' ,\"é/]{1,6}", vec(sample(), 1..4), keys);
+    let cases = vec(("[a-c=' ,\"é/]{0,4}", vec(sample(), 1..4)), keys);
     let cases = cases.new_tree(&mut TestRunner::deterministic()).unwrap().current();
+    let numbered = |(number, (key, samples))| (format!("{key}{number}"), samples);
+    let cases = BTreeMap::from_iter(cases.into_iter().enumerate().map(numbered));
     let source = Store::start().await;
     for (key, samples) in &cases {
         for sample in samples {

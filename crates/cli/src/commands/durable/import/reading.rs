@@ -266,6 +266,10 @@ fn key_of(column: &Column) -> Result<String, String> {
         Cell::Csv(text, false) if text.trim() != text => {
             Err("the key begins or ends with a space: remove it, or put the key in quotes".to_owned())
         }
+        Cell::Csv(text, false) if TOTALS.contains(&text.trim_end_matches(':')) => {
+            Err("this looks like a spreadsheet's row of totals: remove it, or put the key in quotes"
+                .to_owned())
+        }
         cell => match cell.text().len() {
             1..=KEY_BYTES_MAX => Ok(cell.text().to_owned()),
             bytes => Err(format!("the key has {bytes} bytes: expected 1 to {KEY_BYTES_MAX}")),
@@ -284,5 +288,7 @@ fn encode(value: &Tree, line: u64) -> Result<Vec<u8>, Vec<Fault>> {
     Err(vec![Fault::new(line, reason)])
 }
 
+/// As spreadsheets label such a row. A key in lower case is likelier to be real.
+const TOTALS: [&str; 6] = ["Total", "TOTAL", "Totals", "Subtotal", "Grand Total", "Sum"];
 const KEY_BYTES_MAX: usize = 255;
 const PROGRESS_ROWS: u64 = 4_096;
