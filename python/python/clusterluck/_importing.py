@@ -71,10 +71,11 @@ def _structure(hint: Any, within: tuple[Any, ...]) -> object:
         is_text = all(isinstance(name, str) for name in names)
         return {"Enum": [{"names": [name], "of": "Unit"} for name in names]} if is_text else "Any"
     if is_typeddict(origin) or _types.field_names(origin) is not None:
-        hints, names = _types.hints(of), _types.field_names(origin)
-        keys = (
-            {name: [name] for name in hints} if names is None else {name: _models.keys(origin, name) for name in names}
-        )
+        hints, fields = _types.hints(of), _types.field_names(origin)
+        keys = {
+            name: [name] if fields is None else _models.keys(origin, name)
+            for name in (hints if fields is None else fields)
+        }
         return {"Struct": [{"names": each, "of": _structure(hints[name], within)} for name, each in keys.items()]}
     parts = [_structure(part, within) for part in get_args(of) if part is not ...]
     if origin is tuple and parts and ... not in get_args(of):
