@@ -340,7 +340,7 @@ fn take_headers(tree: &mut Tree, path: &str, found: &mut Vec<(String, u128)>) {
             .zip(items)
             .for_each(|(at, item): (u32, _)| take_headers(item, &within(at.to_string()), found)),
         Tree::Map(entries) => {
-            entries.iter_mut().for_each(|(key, value)| take_headers(value, &within(key.name()), found))
+            entries.iter_mut().for_each(|(key, value)| take_headers(value, &within(key.name()), found));
         }
         _ => {}
     }
