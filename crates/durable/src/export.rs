@@ -130,7 +130,7 @@ pub async fn read_archive(
         for (row, value) in writes {
             match (Row::of(&row), value) {
                 (Some(Row::Prepared | Row::Decision), Some(value)) => {
-                    _ = running.insert((route.shard, row), value)
+                    _ = running.insert((route.shard, row), value);
                 }
                 (Some(Row::Prepared | Row::Decision), None) => _ = running.remove(&(route.shard, row)),
                 (_, value) => pieces.extend(piece((row, value), selection)),

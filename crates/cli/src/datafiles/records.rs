@@ -221,7 +221,7 @@ impl Table {
         for (at, (text, is_quoted)) in cells.into_iter().enumerate() {
             match self.header.get(at).filter(|name| !name.is_empty()) {
                 Some(name) => {
-                    columns.push(Column { name: Arc::clone(name), cell: self.cell(text, is_quoted) })
+                    columns.push(Column { name: Arc::clone(name), cell: self.cell(text, is_quoted) });
                 }
                 None if text.trim().is_empty() => {}
                 None => {

@@ -182,7 +182,7 @@ fn files_in(folder: &Path, kind: &str) -> Result<Vec<InputFile>> {
         match path.file_stem().and_then(|name| name.to_str()?.strip_prefix(kind)).filter(|_| is_table) {
             Some("") => files.push(InputFile { path, field: None }),
             Some(rest) if rest.starts_with('.') => {
-                files.push(InputFile { field: Some(rest[1..].to_owned()), path })
+                files.push(InputFile { field: Some(rest[1..].to_owned()), path });
             }
             _ => {}
         }

@@ -131,7 +131,7 @@ fn survey(
                 }
             }
             Found::Row(name, version, row) => {
-                tables.get_mut(name).expect("its state came first").add(version, row, style)?
+                tables.get_mut(name).expect("its state came first").add(version, row, style)?;
             }
         }
         Ok(())
