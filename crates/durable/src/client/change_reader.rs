@@ -165,7 +165,7 @@ impl<T: Send> ChangeReader<T> {
                 match Changed::decode(&client.system, event, *decode) {
                     Ok(change) => changes.push(change),
                     Err(reason) if *skips_unreadable => {
-                        tracing::warn!(reason, "a reader of a feed skips a change")
+                        tracing::warn!(reason, "a reader of a feed skips a change");
                     }
                     Err(reason) => {
                         tracing::warn!(reason, "a reader of a feed stays before a change");

@@ -102,7 +102,7 @@ impl Leader {
             Operation::Follow { key, field, from } => collections::follow(self, key, field, from, responder),
             Operation::Events { stream, from, waits } => streams::read(self, stream, from, waits, responder),
             Operation::ReadFeed { feed, read } => {
-                self.spawn(readers::answer(leader(), feed, read, responder))
+                self.spawn(readers::answer(leader(), feed, read, responder));
             }
             Operation::ScanFeed { feed, consumer, floor } => {
                 consumers::answer(self, (&feed, &consumer), floor, responder);
