@@ -96,12 +96,13 @@ impl Source {
 }
 
 impl Backup {
-    pub(crate) async fn begin(client: Arc<Client>) -> Result<Self, Error> {
+    /// `open` is the step that takes the snapshots.
+    pub(crate) async fn begin(client: Arc<Client>, open: BackupStep) -> Result<Self, Error> {
         let began = Instant::now();
         loop {
             let shards = client.shards(client.deadline(None)).await?;
             let source = Source { client: Arc::clone(&client), shards, id: host::random() };
-            let error = match Self::open(&source).await {
+            let error = match Self::open(&source, open.clone()).await {
                 Ok(generations) => return Self::after_pause(source, generations).await,
                 Err(error) => error,
             };
@@ -115,9 +116,9 @@ impl Backup {
     }
 
     /// Takes the snapshots. Returns the generation of each shard.
-    async fn open(source: &Source) -> Result<BTreeMap<ShardId, u64>, Error> {
+    async fn open(source: &Source, open: BackupStep) -> Result<BTreeMap<ShardId, u64>, Error> {
         source.step_all(BackupStep::Pause).await?;
-        let generations = source.step_all(BackupStep::Open).await?;
+        let generations = source.step_all(open).await?;
         source.step_all(BackupStep::Resume).await?;
         Ok(generations)
     }
@@ -159,10 +160,8 @@ impl Backup {
         })
     }
 
-    /// Leaves only the states and elements of an export. Call it before the first chunk, and never restore the result.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn only(mut self, selection: &Selection) -> Self {
+    /// Leaves only the states and elements of an export.
+    pub(super) fn only(mut self, selection: &Selection) -> Self {
         let elements = selection.element_spans();
         let mut spans = selection.plain_spans(Row::State);
         // One range for the hundreds of spans, most of which are empty. `records` skips from one to the next.

@@ -20,7 +20,8 @@ use super::work::Work;
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::format::rows::Page;
-use crate::format::wire::Operation;
+use crate::format::selection::Selection;
+use crate::format::wire::{BackupStep, Operation};
 
 /// Calls a cluster's durable store, from a member or from outside. Cloning is cheap.
 #[derive(Debug, Clone)]
@@ -191,7 +192,13 @@ impl Caller {
     ///
     /// [`Error::Unavailable`] if a shard has no leader.
     pub async fn backup(&self) -> Result<Backup, Error> {
-        Backup::begin(Arc::clone(&self.0)).await
+        Backup::begin(Arc::clone(&self.0), BackupStep::Open).await
+    }
+
+    /// Begins a backup of only these states and elements, which is for an export and never for a restore. It is one instant of all shards.
+    #[doc(hidden)]
+    pub async fn export(&self, selection: &Selection) -> Result<Backup, Error> {
+        Ok(Backup::begin(Arc::clone(&self.0), BackupStep::OpenAndHold).await?.only(selection))
     }
 }
 

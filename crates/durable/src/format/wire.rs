@@ -450,6 +450,8 @@ pub(crate) enum BackupStep {
     /// A [`Page`](crate::format::rows::Page) of the snapshot, from the first key up to the second. An empty range renews the snapshot.
     Read(Bytes, Bytes),
     Close,
+    /// Like `Open`, and hold all replies back until `Resume`. Since 0.1.6.
+    OpenAndHold,
 }
 
 pub(crate) type Reply = shards::Reply<Error>;

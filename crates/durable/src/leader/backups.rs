@@ -5,6 +5,9 @@
 //!
 //! For that time they also prepare no turns, and a pause begins only when the prepared ones are finished. So no transaction is partly there.
 //!
+//! For an export each shard also holds its replies back, from its snapshot until all have theirs. So no caller learns of a write that
+//! one snapshot lacks and then makes one that another has: the snapshots are one instant.
+//!
 //! A snapshot is a [pin](shards::Gate::pin), which every replica keeps. So after the pause any leader can go on with the backup.
 
 use std::cmp::Reverse;
@@ -21,16 +24,22 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::format::rows::{Row, end_of};
 use crate::format::wire::{BackupStep, Reply};
-use crate::leader::Leader;
+use crate::leader::{Leader, Release};
 
 /// The backups that have begun under this leader. Several may, because the reader of one may have vanished without closing it.
 #[derive(Default)]
-pub(crate) struct Backups(Vec<Backup>);
+pub(crate) struct Backups {
+    running: Vec<Backup>,
+    /// What is committed, and waits for the end of a hold.
+    held: Vec<Release>,
+}
 
 struct Backup {
     id: u64,
     is_paused: bool,
     is_pinned: bool,
+    /// Replies wait for it.
+    holds: bool,
     /// When the backup is abandoned, unless its next step arrives before.
     deadline: Instant,
 }
@@ -39,23 +48,45 @@ impl Backups {
     /// Whether messages from other shards have to wait. A pause that lasts too long fails its backup.
     pub(crate) fn is_paused(&mut self) -> bool {
         self.expire();
-        self.0.iter().any(|backup| backup.is_paused)
+        self.running.iter().any(|backup| backup.is_paused)
+    }
+
+    /// Takes the releases of a commit, and returns those that may run now, in their order.
+    pub(super) fn pass(&mut self, releases: Vec<Release>) -> Vec<Release> {
+        if self.running.iter().any(|backup| backup.holds) {
+            self.held.extend(releases);
+            self.held.extract_if(.., |release| matches!(release, Release::BackupStep(..))).collect()
+        } else if self.held.is_empty() {
+            releases
+        } else {
+            self.take_held().into_iter().chain(releases).collect()
+        }
+    }
+
+    pub(super) fn take_held(&mut self) -> Vec<Release> {
+        std::mem::take(&mut self.held)
     }
 
     fn find(&mut self, id: u64) -> Option<&mut Backup> {
         self.expire();
-        self.0.iter_mut().find(|backup| backup.id == id)
+        self.running.iter_mut().find(|backup| backup.id == id)
     }
 
     /// If too many run, the one that has been silent longest fails.
     fn begin(&mut self, id: u64) {
-        self.0.sort_by_key(|backup| Reverse(backup.deadline));
-        self.0.truncate(BACKUPS_MAX - 1);
-        self.0.push(Backup { id, is_paused: true, is_pinned: false, deadline: Instant::now() + PAUSE_MAX });
+        self.running.sort_by_key(|backup| Reverse(backup.deadline));
+        self.running.truncate(BACKUPS_MAX - 1);
+        self.running.push(Backup {
+            id,
+            is_paused: true,
+            is_pinned: false,
+            holds: false,
+            deadline: Instant::now() + PAUSE_MAX,
+        });
     }
 
     fn expire(&mut self) {
-        self.0.retain(|backup| backup.deadline > Instant::now());
+        self.running.retain(|backup| backup.deadline > Instant::now());
     }
 }
 
@@ -106,23 +137,37 @@ fn take_step(leader: &Arc<Leader>, id: u64, step: &BackupStep, responder: Respon
     }
     match (step, state.backups.find(id)) {
         (BackupStep::Close, _) => {
-            state.backups.0.retain(|backup| backup.id != id);
+            state.backups.running.retain(|backup| backup.id != id);
             keep(leader, id, false);
         }
         (_, None) => return Reply::Failed(Error::unavailable(INTERRUPTED)).send(responder),
-        (BackupStep::Open, Some(backup)) if !backup.is_pinned => {
+        (BackupStep::Open | BackupStep::OpenAndHold, Some(backup)) if !backup.is_pinned => {
             backup.is_pinned = true;
+            backup.holds = matches!(step, BackupStep::OpenAndHold);
+            if backup.holds {
+                leader.spawn(limit_hold(Arc::clone(leader), id));
+            }
             state.gate.pin(id);
         }
         // A reader of release 0.1.3 repeats it to renew its snapshots.
         (BackupStep::Resume, Some(backup)) => {
             (backup.is_paused, backup.deadline) = (false, Instant::now() + IDLE_MAX);
+            backup.holds = false;
             keep(leader, id, true);
         }
         _ => {}
     }
     // Through the gate: earlier messages are then committed, and no other leader has accepted any.
-    leader.reply(state, responder, Reply::done(&leader.term.generation));
+    leader.submit(state, Vec::new(), [Release::BackupStep(responder, Reply::done(&leader.term.generation))]);
+}
+
+/// Fails a backup whose reader, or another shard, keeps the callers of this one waiting.
+async fn limit_hold(leader: Arc<Leader>, id: u64) -> Result<(), Broken> {
+    tokio::time::sleep(HOLD_MAX).await;
+    leader.state().backups.running.retain(|backup| backup.id != id || !backup.holds);
+    // Any commit passes what was held.
+    leader.write(Vec::new()).await;
+    Ok(())
 }
 
 fn read(leader: &Arc<Leader>, id: u64, span: Span, responder: Responder) {
@@ -153,6 +198,8 @@ const INTERRUPTED: &str =
 const LOST: &str =
     "the backup was interrupted by restarts of all replicas, a long pause or newer backups; start it again";
 const BACKUPS_MAX: usize = 4;
+/// Well below the default timeout of a call.
+const HOLD_MAX: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A reader takes the shards in turn, and renews them all meanwhile.
 const IDLE_MAX: Duration = Duration::from_secs(120);

@@ -114,6 +114,8 @@ pub(crate) struct State {
 /// What waits for a commit.
 pub(crate) enum Release {
     Reply(Responder, Reply),
+    /// A reply that no backup holds back.
+    BackupStep(Responder, Reply),
     Publish(Publication),
     /// The outbox has new messages for this shard.
     Forward(ShardId),
@@ -220,9 +222,12 @@ impl Leader {
     /// Runs what has waited for one entry.
     fn release(self: &Arc<Self>, releases: Vec<Release>) {
         let mut decided = Vec::new();
+        let releases = self.state().backups.pass(releases);
         for release in releases {
             match release {
-                Release::Reply(responder, reply) => self.term.reply(&reply, responder),
+                Release::Reply(responder, reply) | Release::BackupStep(responder, reply) => {
+                    self.term.reply(&reply, responder);
+                }
                 Release::Publish(publication) => self.node.publish(publication),
                 Release::Forward(target) => outbox::forward(self, target),
                 Release::Change(change) => self.state().feed.iter_mut().for_each(|feed| feed.record(&change)),
@@ -356,8 +361,9 @@ impl Serving for Leader {
         let mut state = self.state();
         state.is_over = true;
         let (waiting, abandoned) = (state.mailboxes.clear(), state.gate.abandon());
+        let held = state.backups.take_held();
         drop(state);
-        drop(abandoned);
+        drop((held, abandoned));
         for job in waiting {
             Reply::retry(LEADER_CHANGED).send(job.responder);
         }

@@ -194,11 +194,8 @@ fn a_new_consumer_gets_the_existing_keys_and_then_each_committed_change_with_a_h
         site.with(async |store| {
             let note = |key| store.get(NOTES).key(key);
             note("a").write("invalid".into()).await.unwrap().unwrap_err();
-            store
-                .atomically((note("a").write("3".into()), note("b").write("3".into())))
-                .await
-                .unwrap()
-                .unwrap();
+            let both = store.atomically((note("a").write("3".into()), note("b").write("3".into())));
+            assert_eq!(both.await.unwrap().unwrap(), (Ok(()), Ok(())));
             note("a").close().await.unwrap();
         })
         .await;

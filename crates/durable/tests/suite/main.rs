@@ -13,6 +13,7 @@ mod crashes;
 mod declared;
 mod deletion;
 mod evolution;
+mod exports;
 mod failing;
 mod indexes;
 mod input;

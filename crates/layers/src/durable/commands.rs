@@ -11,7 +11,7 @@ use control::{
     SetReplicationFactor, ShardInfo, ShardReplica, Shards, SplitShard, StoreInfo, StoredKey,
 };
 use durable::export::Selection;
-use durable::{Backup, Collection, DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
+use durable::{Collection, DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use genserver::{JsonCast, JsonRequest};
 use netkernel::host;
@@ -143,9 +143,10 @@ impl DurableLayer {
         };
         let mut backup = match (running, cursor) {
             (Some((_, backup)), _) => backup,
-            (None, None) => {
-                only.iter().fold(self.service.caller().backup().await.map_err(failed)?, Backup::only)
-            }
+            (None, None) => match only {
+                Some(selection) => self.service.caller().export(&selection).await.map_err(failed)?,
+                None => self.service.caller().backup().await.map_err(failed)?,
+            },
             (None, Some(_)) => return Err(failed("this backup is no longer running; start it again")),
         };
         let (chunk, mut part) = (backup.chunk().await.map_err(failed)?, BackupPart::default());

@@ -82,7 +82,7 @@ impl Load {
             Phase::Storm if self.world.random().one_in(3) => Build::WithoutFeeds,
             Phase::Storm | Phase::Calm | Phase::Restored => Build::Late,
         };
-        shared.builds.insert(Machine::current().expect("a node is starting").name().to_owned(), build);
+        shared.builds.insert(Machine::current().expect("a node is starting").name(), build);
         build
     }
 
