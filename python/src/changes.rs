@@ -105,7 +105,7 @@ fn feed<T: 'static>(
     Ok(feed)
 }
 
-async fn read<T>(
+async fn read<T: Send>(
     reader: &mut ChangeReader<T>,
     waits: bool,
     to_json: fn(&T) -> String,

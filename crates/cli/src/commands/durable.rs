@@ -56,7 +56,7 @@ enum Action {
     #[command(flatten)]
     Online(Online),
     /// Write states, rows of collections or runs as JSON Lines or CSV, from the store, a backup or an archive
-    Export(Export),
+    Export(Box<Export>),
     /// Found a new store from a backup or an archive, in the data directory of a node that is not running
     Restore(Restore),
     /// List the times to which an archive can restore the store, and verify it; it needs no node
