@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use ::values::json::exact;
-use ::values::signature::{Member, Structure};
+use ::values::signature::{Member, Structure, TimeKind};
 use ::values::stored::Tree;
 use clusterluck::netkernel::input::quote::shortened;
 
 use super::columns::unhex;
 use super::numbers::{self, Mark};
-use super::records::{self, Cell, Column, Record};
-use super::times::{self, Calendar};
+use super::records::{self, Cell, Column, ROUNDED, Record};
+use super::times::{self, Calendar, DateOrder};
 use super::{Fault, VALUE, is_same_name, position_of};
 
 /// Reads the rows of one file.
@@ -19,9 +19,13 @@ pub(crate) struct Converter {
     mark: Mark,
     /// Of the row that it is reading.
     line: u64,
-    /// The first number with a decimal comma, and the first whose point may separate thousands, each with its line.
+    /// The column that it is reading is a cell of CSV.
+    is_in_csv: bool,
+    /// The first date that shows its order, and its line.
+    order: Option<(DateOrder, u64)>,
+    /// The first number with a decimal comma, and the first with a decimal point, each with its line.
     comma: Option<(u64, String)>,
-    doubtful: Option<(u64, String)>,
+    point: Option<(u64, String)>,
 }
 
 impl Converter {
@@ -31,17 +35,21 @@ impl Converter {
             calendar,
             mark: decimal_mark.map_or(otherwise, Mark::Given),
             line: 0,
+            is_in_csv: false,
+            order: None,
             comma: None,
-            doubtful: None,
+            point: None,
         }
     }
 
-    /// After the last row: a number that was misread, if its file has decimal commas.
+    /// After the last row: a number that may be misread, because its file has both decimal marks.
     pub(crate) fn doubt(&self) -> Option<Fault> {
-        let ((line, number), (other_line, other)) = self.doubtful.as_ref().zip(self.comma.as_ref())?;
+        let ((line, number), (other_line, other)) = self.point.as_ref().zip(self.comma.as_ref())?;
         Some(Fault::new(
             *line,
-            format!("line {other_line} has `{other}`, so `{number}` {}", numbers::AMBIGUOUS),
+            format!(
+                "`{number}` and `{other}` in line {other_line} have different decimal marks: give --decimal-mark"
+            ),
         ))
     }
 
@@ -100,10 +108,14 @@ impl Converter {
             Structure::Unit => return Err("there are no fields".to_owned()),
             _ => return Err(format!("the value has no fields: give it in the one column `{VALUE}`")),
         };
-        let takes_empty =
-            matches!(of, Structure::Option(_) | Structure::Text | Structure::Unit | Structure::Any);
+        let takes_null = matches!(of, Structure::Option(_) | Structure::Unit | Structure::Any);
+        let is_missing = match cell {
+            Cell::Empty => !takes_null && !matches!(of, Structure::Text),
+            Cell::CsvNull => !takes_null,
+            _ => false,
+        };
         // The type gives the field its default, or reports it.
-        if *cell == Cell::Empty && !takes_empty {
+        if is_missing {
             return Ok(None);
         }
         Ok(Some((name, self.cell(cell, of, is_column)?)))
@@ -126,14 +138,20 @@ impl Converter {
         let (text, trimmed) = (cell.text(), cell.text().trim());
         let is_compound = !matches!(cell, Cell::Text(_)) && trimmed.starts_with(['[', '{']);
         let wrong = |reason: &str| format!("`{text}` {reason}");
+        if is_column {
+            self.is_in_csv = matches!(cell, Cell::Csv(..));
+        }
         match of {
+            Structure::Text if cell.is_rounded() => Err(wrong(ROUNDED)),
             Structure::Option(_) | Structure::Unit | Structure::Any if cell.is_null() => Ok(Tree::Null),
             Structure::Option(inner) => match (cell, &**inner) {
                 (Cell::Csv(..), Structure::Text | Structure::Any) => self.cell(cell, inner, is_column),
                 (Cell::Csv(..), _) if trimmed.is_empty() => Ok(Tree::Null),
                 _ => self.cell(cell, inner, is_column),
             },
-            Structure::Text if !matches!(cell, Cell::Json(_) | Cell::Null) => Ok(Tree::Text(text.to_owned())),
+            Structure::Text if !matches!(cell, Cell::Json(_) | Cell::CsvNull | Cell::Null) => {
+                Ok(Tree::Text(text.to_owned()))
+            }
             _ if cell.is_null() => Err("it is empty or null, and the field needs a value".to_owned()),
             Structure::Any => untyped(cell, is_column),
             Structure::Text if !is_compound => Err(wrong("is not a text: put it in quotes")),
@@ -156,8 +174,8 @@ impl Converter {
                 self.integer(cell, *min, *max).map_err(|reason| wrong(&reason))
             }
             Structure::F32 | Structure::F64 => self.float(cell, of).map_err(wrong),
-            Structure::Decimal => self.number(cell, self.mark).map(Tree::Text).map_err(wrong),
-            Structure::Time(kind) => self.calendar.read(text, *kind).map_err(wrong),
+            Structure::Decimal => self.decimal(cell).map_err(wrong),
+            Structure::Time(kind) => self.time(text, *kind).map_err(|reason| wrong(&reason)),
             Structure::Bytes => {
                 bytes(trimmed).map(Tree::Bytes).ok_or_else(|| wrong(r"is not bytes such as \x01ff"))
             }
@@ -208,21 +226,42 @@ impl Converter {
     }
 
     fn number(&mut self, cell: &Cell, mark: Mark) -> Result<String, &'static str> {
-        // JSON has no other decimal mark, whatever the cells around it have.
-        let Cell::Csv(text, _) = cell else {
+        let text = cell.text();
+        // A program has written a number of JSON, or the JSON in a cell of CSV, whatever the cells around it have.
+        if matches!(cell, Cell::Json(_)) || (self.is_in_csv && matches!(cell, Cell::Text(_))) {
             let is_given =
                 matches!(cell, Cell::Text(_)) && matches!(mark, Mark::Given(_)) && cell.text().contains(',');
             return Ok(numbers::read(cell.text(), if is_given { mark } else { Mark::LikelyPoint })?.plain);
-        };
+        }
         let number = numbers::read(text, mark)?;
         for (is_seen, first) in
-            [(number.has_decimal_comma, &mut self.comma), (number.has_doubtful_point, &mut self.doubtful)]
+            [(number.has_decimal_comma, &mut self.comma), (number.has_decimal_point, &mut self.point)]
         {
             if is_seen && first.is_none() {
                 *first = Some((self.line, shortened(text)));
             }
         }
         Ok(number.plain)
+    }
+
+    fn decimal(&mut self, cell: &Cell) -> Result<Tree, &'static str> {
+        let number = self.number(cell, self.mark)?;
+        // An export puts a decimal in quotes, and Python's may have an exponent.
+        if matches!(cell, Cell::Csv(_, false)) && number.contains(['e', 'E']) {
+            return Err(ROUNDED);
+        }
+        Ok(Tree::Text(number))
+    }
+
+    fn time(&mut self, text: &str, kind: TimeKind) -> Result<Tree, String> {
+        let time = self.calendar.read(text, kind)?;
+        if let Some(order) = Calendar::order_of(text) {
+            let (first, line) = *self.order.get_or_insert((order, self.line));
+            if first != order {
+                return Err(format!("has its day and month in another order than line {line}"));
+            }
+        }
+        Ok(time)
     }
 
     fn integer(&mut self, cell: &Cell, min: i128, max: u128) -> Result<Tree, String> {

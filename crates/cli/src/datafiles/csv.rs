@@ -132,7 +132,8 @@ pub(super) fn unguard(text: &mut String) {
 /// A negative number is exempt, because a `Decimal` is a text.
 fn is_like_formula(text: &str) -> bool {
     let text = text.trim_start_matches('\'');
-    text.starts_with(['=', '+', '@', '\t', '\r']) || (text.starts_with('-') && text.parse::<f64>().is_err())
+    text.starts_with(['=', '+', '@', '\t', '\r'])
+        || (text.starts_with('-') && !text.parse().is_ok_and(f64::is_finite))
 }
 
 const OUTPUT_BYTES: usize = 4 << 10;

@@ -5,8 +5,10 @@
 //! | [`columns`] | a stored value as the columns of a row |
 //! | [`records`], [`csv`] | the rows of a file, whichever way it was saved |
 //! | [`convert`], [`numbers`], [`times`] | the cells of a row as the value of a type |
+//! | [`canonical`] | one form for all spellings of a row |
 //! | [`spill`] | sorts any number of rows in bounded memory |
 
+pub(crate) mod canonical;
 pub(crate) mod columns;
 pub(crate) mod convert;
 pub(crate) mod csv;
@@ -47,11 +49,12 @@ impl Fault {
 
 /// Whether two names differ only in case, spaces and punctuation, as `Last Period` and `last_period` do.
 pub(crate) fn is_same_name(one: &str, other: &str) -> bool {
-    fn letters(name: &str) -> impl Iterator<Item = char> {
-        let is_letter = |letter: &char| !letter.is_whitespace() && !matches!(letter, '_' | '-');
-        name.chars().filter(is_letter).flat_map(char::to_lowercase)
-    }
     letters(one).eq(letters(other))
+}
+
+fn letters(name: &str) -> impl Iterator<Item = char> {
+    let is_letter = |letter: &char| !letter.is_whitespace() && !matches!(letter, '_' | '-');
+    name.chars().filter(is_letter).flat_map(char::to_lowercase)
 }
 
 /// The position of the item with exactly this name, or else of the only one with the [same name](is_same_name).

@@ -5,8 +5,7 @@
 pub(super) struct Number {
     pub(super) plain: String,
     pub(super) has_decimal_comma: bool,
-    /// Its point was taken for the decimal mark, and could also separate thousands.
-    pub(super) has_doubtful_point: bool,
+    pub(super) has_decimal_point: bool,
 }
 
 /// What is known about the decimal mark.
@@ -55,7 +54,7 @@ pub(super) fn read(text: &str, mark: Mark) -> Result<Number, &'static str> {
     Ok(Number {
         plain: [sign, zero, &plain, point, fraction, exponent].concat(),
         has_decimal_comma: decimal_mark == ',' && digits.contains(['.', ',']),
-        has_doubtful_point: is_doubtful && mark == Mark::LikelyPoint,
+        has_decimal_point: decimal_mark == '.' && digits.contains(['.', ',']),
     })
 }
 
@@ -80,7 +79,7 @@ fn mark_of(digits: &str) -> char {
 
 const SEPARATORS: [char; 8] = ['.', ',', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '\u{2019}'];
 const NO_NUMBER: &str = "is not a number";
-pub(super) const AMBIGUOUS: &str = "may have a decimal mark or a separator of thousands: give --decimal-mark";
+const AMBIGUOUS: &str = "may have a decimal mark or a separator of thousands: give --decimal-mark";
 
 #[cfg(test)]
 mod tests {

@@ -17,6 +17,8 @@ use crate::render::text::listed;
 pub(crate) enum Cell {
     /// A cell of CSV without text or quotes.
     Empty,
+    /// A cell of CSV with the text of `--null`.
+    CsvNull,
     /// Any other cell of CSV, and whether it was in quotes.
     Csv(String, bool),
     Null,
@@ -168,6 +170,9 @@ fn next_line(input: &mut Input, line: &mut u64) -> Next {
 impl Table {
     fn open(head: &[u8], input: Input, dialect: Dialect) -> Result<Self, Fault> {
         let (delimiter, header_line) = find_header(head, &dialect.key_column)?;
+        if delimiter == b'\t' && dialect.null.as_deref() == Some(r"\N") {
+            return Err(Fault::new(header_line, format!("tabs with `\\N` are {COPY_TEXT}")));
+        }
         let mut reader = csv::Reader::new(input, delimiter);
         let names = loop {
             match reader.next()? {
@@ -175,7 +180,8 @@ impl Table {
                 row => break row.map(|row| row.cells).unwrap_or_default(),
             }
         };
-        let is_padded = names.iter().any(|(name, is_quoted)| !is_quoted && name.trim() != name);
+        let is_padded =
+            names.len() > 1 && names[1..].iter().all(|(name, is_quoted)| !is_quoted && name.starts_with(' '));
         let mut header = Vec::<Arc<str>>::new();
         for (name, is_quoted) in names {
             let mut name = if is_quoted { name } else { name.trim().to_owned() };
@@ -220,6 +226,11 @@ impl Table {
         let mut columns = Vec::with_capacity(cells.len());
         for (at, (text, is_quoted)) in cells.into_iter().enumerate() {
             match self.header.get(at).filter(|name| !name.is_empty()) {
+                Some(name) if self.delimiter == b'\t' && !is_quoted && has_escape(&text) => {
+                    let reason =
+                        format!("put it in quotes if its backslash is text; otherwise this is {COPY_TEXT}");
+                    return Err(Fault::new(line, reason).in_column(name));
+                }
                 Some(name) => {
                     columns.push(Column { name: Arc::clone(name), cell: self.cell(text, is_quoted) });
                 }
@@ -239,13 +250,18 @@ impl Table {
             return Cell::Empty;
         }
         if !is_quoted && self.dialect.null.as_ref() == Some(&text) {
-            return Cell::Null;
+            return Cell::CsvNull;
         }
         if self.dialect.guards_formulas {
             csv::unguard(&mut text);
         }
         Cell::Csv(text, is_quoted)
     }
+}
+
+/// Whether it has one of the escapes that PostgreSQL writes.
+fn has_escape(text: &str) -> bool {
+    text.as_bytes().windows(2).any(|pair| pair[0] == b'\\' && br"\bfnrtv".contains(&pair[1]))
 }
 
 /// The delimiter and the line of the first row that names the key's column.
@@ -292,13 +308,22 @@ impl Cell {
     /// It is empty for a null.
     pub(crate) fn text(&self) -> &str {
         match self {
-            Self::Empty | Self::Null => "",
+            Self::Empty | Self::CsvNull | Self::Null => "",
             Self::Csv(text, _) | Self::Text(text) | Self::Json(text) => text,
         }
     }
 
     pub(crate) fn is_null(&self) -> bool {
-        matches!(self, Self::Empty | Self::Null)
+        matches!(self, Self::Empty | Self::CsvNull | Self::Null)
+    }
+
+    /// Whether it is like `1.23457E+17`, which a spreadsheet makes of a long row of digits.
+    pub(crate) fn is_rounded(&self) -> bool {
+        let Self::Csv(text, false) = self else { return false };
+        let is_number = |digits: &str| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+        text.trim().split_once("E+").is_some_and(|(digits, exponent)| {
+            is_number(exponent) && digits.trim_start_matches('-').splitn(2, ['.', ',']).all(is_number)
+        })
     }
 }
 
@@ -349,6 +374,10 @@ impl<'a> Visitor<'a> for Object<'a> {
     }
 }
 
+pub(crate) const ROUNDED: &str =
+    "may have lost digits in a spreadsheet: write all of them, or put the cell in quotes";
+const COPY_TEXT: &str =
+    "PostgreSQL's text format, whose escapes are not read: copy the table with `(format csv, header)`";
 /// The first wins a tie, which a file of one column is.
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The rows that may precede the header, and the bytes in which it must end.

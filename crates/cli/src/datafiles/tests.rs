@@ -7,7 +7,7 @@ use super::columns::Exported;
 use super::convert::Converter;
 use super::records::{Dialect, Record, Records};
 use super::times::Calendar;
-use super::{Fault, KEY, ROW_BYTES_MAX, csv};
+use super::{Fault, KEY, ROW_BYTES_MAX, canonical, csv};
 
 fn read(bytes: impl Into<Vec<u8>>) -> Result<Vec<Record>, Fault> {
     let dialect = Dialect { key_column: KEY.to_owned(), null: None, guards_formulas: true };
@@ -108,8 +108,14 @@ fn the_type_of_a_field_decides_how_its_cell_is_read() {
 
 #[test]
 fn a_cell_with_two_meanings_or_lost_digits_is_rejected() {
-    let cells =
-        [("total", "1.234"), ("units", "1.8E+19"), ("since", "01/02/2026"), ("since", "2026-01-02 10:00")];
+    let cells = [
+        ("total", "1,23457E+11"),
+        ("zip", "1,23457E+17"),
+        ("total", "1.234"),
+        ("units", "1.8E+19"),
+        ("since", "01/02/2026"),
+        ("since", "2026-01-02 10:00"),
+    ];
     for (column, cell) in cells {
         assert_eq!(converted(&format!("key;{column}\na;{cell}\n")), Err(column.to_owned()), "{cell}");
     }
@@ -117,10 +123,77 @@ fn a_cell_with_two_meanings_or_lost_digits_is_rejected() {
 
 #[test]
 fn a_formula_is_exported_as_text_and_a_negative_decimal_as_it_is() {
-    for (text, cell) in [("=1+1", r#""'=1+1""#), ("-A1", r#""'-A1""#), ("-1.50", r#""-1.50""#)] {
+    for (text, cell) in
+        [("=1+1", r#""'=1+1""#), ("-A1", r#""'-A1""#), ("-inf", r#""'-inf""#), ("-1.50", r#""-1.50""#)]
+    {
         let mut written = String::new();
         csv::write_cell(&Exported::Text(text.to_owned()), true, &mut written);
         assert_eq!(written, cell);
+    }
+}
+
+/// The JSON of each row, or the first fault of the file.
+fn all_converted(file: &str, decimal_mark: Option<char>) -> Result<Vec<String>, Fault> {
+    let calendar = Calendar { order: None, zone: Some(jiff::tz::TimeZone::UTC) };
+    let mut converter = Converter::new(calendar, decimal_mark, true);
+    let mut rows = Vec::new();
+    for mut record in read(file)? {
+        record.take(KEY);
+        rows.push(converter.record(&record, &customer()).map_err(|mut faults| faults.remove(0))?.to_string());
+    }
+    converter.doubt().map_or(Ok(rows), Err)
+}
+
+#[test]
+fn the_decimal_mark_holds_for_the_strings_of_json_and_not_for_its_numbers() {
+    let file = "{\"key\":1,\"units\":\"1.000\",\"total\":\"1.000\"}\n{\"key\":2,\"total\":1.000}";
+    assert_eq!(
+        all_converted(file, Some(',')).unwrap(),
+        [r#"{"units":1000,"total":"1000"}"#, r#"{"total":"1.000"}"#]
+    );
+}
+
+#[test]
+fn a_file_with_two_decimal_marks_or_two_orders_of_dates_is_rejected() {
+    for (file, line, words) in [
+        ("{\"key\":1,\"total\":\"1.000\"}\n{\"key\":2,\"total\":\"1,5\"}", 1, "--decimal-mark"),
+        ("key;total\na;1,234.50\nb;1,23\n", 2, "--decimal-mark"),
+        ("key,since\na,13/01/2026\nb,14/01/2026\nc,01/13/2026\n", 4, "another order than line 2"),
+    ] {
+        let fault = all_converted(file, None).unwrap_err();
+        assert!(fault.line == line && fault.reason.contains(words), "{fault:?}");
+    }
+}
+
+#[test]
+fn the_text_format_of_postgresql_is_rejected() {
+    assert!(read("key\tname\na\tx\\ny\n").unwrap_err().reason.contains("format csv"));
+    assert_eq!(names("key\tname\na\t\"x\\ny\"\n"), [["a", r"x\ny"]]);
+    let dialect = Dialect { key_column: KEY.to_owned(), null: Some(r"\N".to_owned()), guards_formulas: true };
+    let fault = Records::open(&b"key\tname\n"[..], &dialect).err().unwrap();
+    assert!(fault.reason.contains("format csv"));
+}
+
+#[test]
+fn cells_are_trimmed_only_if_a_space_follows_each_delimiter_of_the_header() {
+    assert_eq!(names("key,name \na, x \n"), [["a", " x "]]);
+    assert_eq!(names("key, name\na, x \n"), [["a", "x"]]);
+}
+
+#[test]
+fn only_equal_rows_have_the_same_canonical_form() {
+    let form = |file: &str| {
+        let mut record = read(file).unwrap().remove(0);
+        record.take(KEY);
+        let value = Converter::new(Calendar::default(), None, true).record(&record, &customer());
+        canonical::value(value.unwrap(), &customer())
+    };
+    let first = form("key,zip,total\na,1.0,10.50\n");
+    for total in ["10.5", "010.5000", "\"1.05E+1\""] {
+        assert_eq!(form(&format!("Total,key,zip\n{total},a,1.0\n")), first);
+    }
+    for row in ["1,10.50", "1.0,105", "1.0,1.05", "1.0,-10.5", "1.0,100.5"] {
+        assert_ne!(form(&format!("key,zip,total\na,{row}\n")), first);
     }
 }
 

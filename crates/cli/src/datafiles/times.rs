@@ -53,6 +53,20 @@ impl Calendar {
         })
     }
 
+    /// The order of day and month, if the text can have only one.
+    pub(super) fn order_of(text: &str) -> Option<DateOrder> {
+        let text = text.trim();
+        if text.bytes().take(4).all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        let can_have = |order| Self { order: Some(order), zone: None }.parse(text).is_ok();
+        match (can_have(DateOrder::Dmy), can_have(DateOrder::Mdy)) {
+            (true, false) => Some(DateOrder::Dmy),
+            (false, true) => Some(DateOrder::Mdy),
+            _ => None,
+        }
+    }
+
     fn offset(&self, local: DateTime, given: Option<Offset>) -> Result<Offset, &'static str> {
         if let Some(offset) = given {
             return Ok(offset);

@@ -70,7 +70,8 @@ impl Export {
     }
 
     async fn export(self, options: &Options, format: Format) -> Result<Answer> {
-        let names = Names::parse(&self.names, self.with_rows)?;
+        let mut names = Names::parse(&self.names, self.with_rows)?;
+        names.are_unchecked = self.backup.is_some() || self.archive.is_some();
         let is_folder = self.with_rows || self.names.len() > 1;
         ensure!(!is_folder || self.to.is_some(), "several tables need a folder: give --to");
         let is_csv =

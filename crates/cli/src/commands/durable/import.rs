@@ -5,10 +5,12 @@ mod reading;
 mod report;
 
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, Result, bail, ensure};
+use ::values::signature::Structure;
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use clusterluck::control::{DescribeImport, ImportRows};
 use clusterluck::durable::import::{Action, Batch, Outcome, Target};
@@ -48,7 +50,7 @@ pub(super) struct Import {
     /// Check all rows, and store none
     #[arg(long)]
     dry_run: bool,
-    /// With --method or --replace: a row counts as new although an import with another NAME has applied an equal one
+    /// With --method or --replace: skip only the rows that an import with this NAME has applied
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     id: String,
     #[command(flatten)]
@@ -105,6 +107,11 @@ impl Import {
 
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let is_dry_run = self.dry_run;
+        let repetition = if self.replace && self.id.is_empty() {
+            "replaces all its keys again"
+        } else {
+            "applies no row twice"
+        };
         let checked = self.check(session).await.map_err(without_effect).context("nothing was stored")?;
         let (mut report, rows) = checked;
         let Some((plan, sorted)) = rows.filter(|_| !is_dry_run && !report.has_problems()) else {
@@ -112,8 +119,8 @@ impl Import {
         };
         match pass(session, &plan, sorted, false, &mut report).await {
             Ok(_) => Ok(report.answer(false, true)),
-            Err(error) => Err(error.context(format!(
-                "stopped after storing at least {}; repeat the command, which applies no row twice",
+            Err(error) => Err(of_batch(error).context(format!(
+                "stopped with {} confirmed, and more may be stored; repeat the command, which {repetition}",
                 counted(report.stored(), "row")
             ))),
         }
@@ -135,12 +142,23 @@ impl Import {
         let key = opened.first_key(&reading).unwrap_or_else(|| "example".to_owned());
         let describe = DescribeImport { kind: self.kind.clone(), key, method: self.method.clone() };
         let target: Target = serde_json::from_str(&session.ask_on_within(None, &describe, PATIENCE).await?)?;
+        for (field, _) in &self.rows {
+            check_collection(field, &target)?;
+        }
+        if self.replace {
+            check_nothing_is_lost(&files, &target)?;
+        }
+        // Otherwise a state that an earlier import has stored would not replace a later one.
+        let id = match self.replace && self.id.is_empty() {
+            true => format!("run {:016x}", RandomState::new().hash_one(())),
+            false => self.id,
+        };
         let action = match self.method {
             Some(method) => Action::Call { method, is_cast: target.is_cast },
             None if self.replace => Action::Replace,
             None => Action::Insert,
         };
-        let plan = Arc::new(Plan { kind: self.kind, action, id: self.id, target, files });
+        let plan = Arc::new(Plan { kind: self.kind, action, id, target, files });
         let planned = Arc::clone(&plan);
         let read = move || {
             reading::read_all(opened, &planned, &reading, &mut report, format).map(|sorted| (report, sorted))
@@ -171,6 +189,41 @@ impl Import {
         ensure!(files.len() <= FILES_MAX, "there are more than {FILES_MAX} files");
         Ok(files)
     }
+}
+
+/// A stored state may have a collection that a new one lacks, such as one in an `Option`. Its rows are checked with their state.
+fn check_collection(field: &str, target: &Target) -> Result<()> {
+    let is_known = target.collections.iter().any(|collection| collection.field == field);
+    let (first, is_nested) = field.split_once('.').map_or((field, false), |(first, _)| (first, true));
+    let may_exist = match &target.structure {
+        Structure::Struct(members) => members.iter().any(|member| {
+            member.names.iter().any(|name| name == first)
+                && (is_nested || matches!(member.of, Structure::Option(_) | Structure::Any))
+        }),
+        _ => true,
+    };
+    let names = Vec::from_iter(target.collections.iter().map(|collection| format!("`{}`", collection.field)));
+    let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    ensure!(is_known || may_exist, "--rows: the state has no collection `{field}`; it has {names}");
+    Ok(())
+}
+
+fn check_nothing_is_lost(files: &[InputFile], target: &Target) -> Result<()> {
+    for field in target.collections.iter().map(|collection| &collection.field) {
+        ensure!(
+            files.iter().any(|file| file.field.as_ref() == Some(field)),
+            "--replace would delete the rows of `{field}`: give them with `--rows {field}=FILE`; a file with only a header empties it on purpose"
+        );
+    }
+    Ok(())
+}
+
+/// Removes what an error says about a single command. A failed batch may be partly applied, and is safe to repeat.
+fn of_batch(error: anyhow::Error) -> anyhow::Error {
+    let text = format!("{error:#}");
+    let cause = text.replace("not executed: ", "");
+    let cause = cause.trim_end_matches("check before you retry").trim_end_matches([':', ';', ' ']);
+    if cause == text { error } else { anyhow!("{cause}") }
 }
 
 /// The files that an export has written for a kind.
@@ -258,3 +311,15 @@ fn zone(name: &str) -> Result<TimeZone, &'static str> {
 const BATCHES_AT_ONCE: usize = 4;
 /// As many as an export writes.
 const FILES_MAX: usize = 200;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_batch_neither_denies_its_effect_nor_warns_of_a_repetition() {
+        for text in ["not executed: no leader", "no leader; check before you retry", "no leader"] {
+            assert_eq!(of_batch(anyhow!("{text}")).to_string(), "no leader");
+        }
+    }
+}

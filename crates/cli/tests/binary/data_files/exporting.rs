@@ -92,12 +92,14 @@ async fn a_backup_exports_what_the_store_had_and_a_damaged_one_leaves_the_old_fi
 
     let path = store.place.path().join("store.backup");
     let whole = fs::read(&path).unwrap();
+    fs::write(store.place.path().join("whole.backup"), &whole).unwrap();
     fs::write(&path, &whole[..whole.len() - 1]).unwrap();
     store.write("out.csv", "old");
     let files = || fs::read_dir(store.place.path()).unwrap().count();
     let before = files();
     for words in [
         "accounts --backup store.backup --to out.csv",
+        "acounts --backup whole.backup --to out.csv",
         "accounts/none --to out.csv",
         "accounts acounts --to new",
     ] {

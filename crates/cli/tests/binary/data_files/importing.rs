@@ -8,6 +8,9 @@ use crate::support::{eventually, piped, running};
 /// More calls, or states of 600 bytes, than are on their way at once.
 const ROWS: usize = 5_000;
 
+/// Replaces the collections with the rows of a file that has only a header.
+const REPLACE: &str = "--replace --rows notes=none.csv --rows limits=none.csv";
+
 fn counts(answer: &Value) -> [u64; 3] {
     ["stored", "kept", "repeated"].map(|name| answer[name].as_u64().unwrap())
 }
@@ -40,8 +43,9 @@ async fn kill_midway(store: &Store, words: &str) {
 #[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_import_of_states_is_completed_by_its_repetition_and_undoes_no_later_change() {
-    for words in ["import accounts in.csv", "import accounts in.csv --replace"] {
+    for words in ["import accounts in.csv", &format!("import accounts in.csv {REPLACE} --id may")] {
         let store = Store::start().await;
+        store.write("none.csv", "key\n");
         let owner = "x".repeat(600);
         store.write("in.csv", &table("key,owner,cents", ROWS, |key| format!("{key:04},{owner},1")));
         kill_midway(&store, words).await;
@@ -93,11 +97,58 @@ async fn an_existing_key_stays_unless_it_is_replaced_and_indexes_follow() {
 
     assert_eq!(counts(&store.data(words).await), [1, 1, 0]);
     assert_eq!((store.balances().await, owned().await), (vec![5, 2], 1));
-    assert_eq!(counts(&store.data(&format!("{words} --replace")).await), [2, 0, 0]);
+    store.write("none.csv", "key\n");
+    assert_eq!(counts(&store.data(&format!("{words} {REPLACE}")).await), [2, 0, 0]);
     assert_eq!((store.balances().await, owned().await), (vec![1, 2], 2));
     // The running server has the new state too.
     store.add("a", 10).await;
     assert_eq!(store.balances().await, [11, 2]);
+    assert_eq!(counts(&store.data(&format!("{words} {REPLACE}")).await), [2, 0, 0]);
+    assert_eq!(store.balances().await, [1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_is_a_repeat_in_any_order_of_columns_unless_an_ignored_cell_differs() {
+    let store = Store::start().await;
+    for (file, expected) in [
+        ("key,txn,text,limit\nada,1001,a,10.50\n", [1, 0, 0]),
+        ("limit,text,Txn,key\n10.5,a,1001,ada\n", [0, 0, 1]),
+        ("key,txn,text,limit\nada,1002,a,10.50\n", [1, 0, 0]),
+    ] {
+        store.write("in.csv", file);
+        assert_eq!(counts(&store.data("import accounts in.csv --method note --ignore txn").await), expected);
+    }
+    assert_eq!(store.exported("accounts/notes").await.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_collection_is_emptied_only_by_a_file_of_its_own() {
+    let store = Store::start().await;
+    store.node.get(ACCOUNTS).key("ada").note("a".to_owned(), 1.into()).timeout(PATIENCE).await.unwrap();
+    store.write("in.csv", "key,owner,cents\nada,Ada,1\n");
+    store.write("none.csv", "key\n");
+    for (more, words) in [
+        ("--replace --ignore notes --rows limits=none.csv", "would delete the rows of `notes`"),
+        ("--rows notez=none.csv", "no collection `notez`"),
+    ] {
+        let failure = store.run(&format!("import accounts in.csv {more}")).await.failure();
+        assert!(failure.contains(words), "{failure}");
+    }
+    assert_eq!(store.exported("accounts/notes").await.len(), 1);
+    store.data(&format!("import accounts in.csv {REPLACE}")).await;
+    assert_eq!(store.exported("accounts/notes").await.len(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_spelling_of_null_needs_its_option_and_a_rounded_key_is_rejected() {
+    let store = Store::start().await;
+    store.write("in.csv", "key,owner,cents\na,NULL,1\nb,\\N,1\nc,\"NULL\",1\n1.23457E+17,Di,1\n");
+    let (answer, _) = store.answer("import accounts in.csv").await;
+    assert_eq!(places(&answer), json!([[2, "owner"], [3, "owner"], [5, "key"]]));
+
+    // `notes` has a default, and `owner` has none.
+    store.write("in.csv", "key,owner,cents,notes\na,Ada,1,NULL\nb,NULL,1,NULL\n");
+    assert_eq!(places(&store.answer("import accounts in.csv --null NULL").await.0), json!([[3, "owner"]]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,6 +18,8 @@ pub(super) struct Names {
     pub(super) tables: BTreeSet<String>,
     /// Each kind has a table for each of its collections too.
     with_rows: bool,
+    /// No node has confirmed that the kinds exist, so one without keys may be mistyped.
+    pub(super) are_unchecked: bool,
 }
 
 /// What [`Names::walk`] finds.
@@ -45,7 +47,7 @@ impl Names {
                 "a workflow has only its runs: export `{kind}`"
             );
         }
-        Ok(Self { tables: names.iter().cloned().collect(), with_rows })
+        Ok(Self { tables: names.iter().cloned().collect(), with_rows, are_unchecked: false })
     }
 
     pub(super) fn selection(&self, prefix: &str) -> Selection {

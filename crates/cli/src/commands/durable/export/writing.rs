@@ -143,6 +143,7 @@ fn survey(
         if name.contains('/') && !others.is_empty() {
             bail!("no key has the collection `{name}`; there are {}", listed(&others));
         }
+        ensure!(!names.are_unchecked, "found no key of `{name}`: check the name, and any --prefix");
         output::warn(&format!("`{name}` has no rows"));
     }
     Ok(tables)

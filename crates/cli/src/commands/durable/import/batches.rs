@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use ::values::stored::{self, Tree};
 use anyhow::Result;
 use clusterluck::durable::import::{Action, ImportRow, Outcome};
-use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::Plan;
 use super::reading::Converted;
@@ -26,6 +26,8 @@ pub(super) struct Packed {
     /// How many entries it and the earlier batches have.
     pub(super) entries_done: u64,
     bytes: usize,
+    /// How many of its rows have the key of the last one.
+    rows_of_key: usize,
 }
 
 /// Where the files have a row.
@@ -51,6 +53,7 @@ pub(super) fn pack(sorted: &mut Sorted, plan: &Plan, emit: &mut dyn FnMut(Packed
     let mut packer =
         Packer { plan, emit, batch: Packed::default(), last_key: String::new(), is_wanted: true };
     let (mut state, mut calls) = (None::<State>, Calls::default());
+    let mut missing_key = None;
     for entry in sorted.read()? {
         let Entry { key, part, value } = entry?;
         let row: Converted = postcard::from_bytes(&value)?;
@@ -66,7 +69,10 @@ pub(super) fn pack(sorted: &mut Sorted, plan: &Plan, emit: &mut dyn FnMut(Packed
             }
             (_, Some(state)) => packer.element(state, part, row),
             (_, None) if row.file == 0 => state = Some(State::new(key, row)),
+            // The other rows of this key would bury all other problems.
+            (_, None) if missing_key.as_ref() == Some(&key) => {}
             (_, None) => {
+                missing_key = Some(key);
                 let fault = Fault::new(row.line, "no valid state has this key").in_column(KEY);
                 packer.batch.faults.push((row.file, fault));
             }
@@ -106,8 +112,8 @@ struct State {
     bytes: usize,
     /// The part and the line of the last element.
     last: (Vec<u8>, u64),
-    /// Of all its elements.
-    hash: Option<Box<Xxh3>>,
+    /// The sum of its elements' hashes, which does not depend on the order of the files.
+    hash: u128,
 }
 
 #[derive(Clone, Copy)]
@@ -125,7 +131,7 @@ struct Calls(HashMap<u128, u32>);
 impl State {
     fn new(key: String, row: Converted) -> Self {
         let (counts, elements, lines, last) = Default::default();
-        Self { key, row, counts, elements, lines, bytes: 0, last, hash: None }
+        Self { key, row, counts, elements, lines, bytes: 0, last, hash: 0 }
     }
 }
 
@@ -139,9 +145,12 @@ impl Packer<'_> {
                 format!("this key has more than {CALLS_OF_KEY_MAX} different calls: divide the file");
             return self.batch.faults.push((0, Fault::new(row.line, reason).in_column(KEY)));
         }
-        let content = hash(&(&self.plan.id, method, &row.value));
+        let content = hash(&(&self.plan.id, method, row.content));
         let repeats = seen.entry(content).and_modify(|repeats| *repeats += 1).or_default();
         let id = format!("import:{content:032x}:{repeats}");
+        if key == self.last_key && self.batch.rows_of_key >= CALLS_IN_SEQUENCE_MAX {
+            self.flush();
+        }
         let call = ImportRow { key, id, value: row.value.into(), ..ImportRow::default() };
         self.push(call, Origin { line: row.line, elements: Vec::new() });
     }
@@ -157,9 +166,7 @@ impl Packer<'_> {
         }
         let bytes = row.entry.len() + row.value.len();
         self.make_room(state, bytes);
-        state.hash.get_or_insert_default().update(
-            &hash(&(&self.plan.files[usize::from(row.file)].field, &row.entry, &row.value)).to_le_bytes(),
-        );
+        state.hash = state.hash.wrapping_add(hash(&(self.field(row.file), &row.entry, row.content)));
         state.bytes += bytes;
         state.last = (part, row.line);
         state.lines.push((row.file, row.line));
@@ -235,10 +242,9 @@ impl Packer<'_> {
         };
         let id = match self.plan.action {
             Action::Replace => {
-                let of_elements = state.hash.as_ref().map(|hash| hash.digest128());
                 format!(
                     "import:{:032x}",
-                    hash(&(&self.plan.id, state.row.version, &state.row.value, of_elements))
+                    hash(&(&self.plan.id, state.row.version, state.row.content, state.hash))
                 )
             }
             _ => String::new(),
@@ -270,7 +276,7 @@ impl Packer<'_> {
                 let [rows, given] =
                     [rows, given].map(|rows| counted(rows.try_into().unwrap_or(u64::MAX), "row"));
                 let reason = format!(
-                    "it has {rows}, and the files have {given}: give `--rows {field}=FILE`, or --ignore the column"
+                    "it has {rows}, and the files have {given}: export with --with-rows and import that folder, or give all its rows with `--rows {field}=FILE`"
                 );
                 return Err(Fault::new(*line, reason).in_column(&field));
             }
@@ -288,6 +294,7 @@ impl Packer<'_> {
         if self.batch.rows.is_empty() {
             self.batch.continues_key = row.key == self.last_key;
         }
+        self.batch.rows_of_key = if row.key == self.last_key { self.batch.rows_of_key + 1 } else { 1 };
         self.last_key.clone_from(&row.key);
         let elements = row.elements.iter().map(|(_, key, value)| key.len() + value.len() + ELEMENT_BYTES);
         self.batch.bytes += row.key.len() + row.value.len() + elements.sum::<usize>();
@@ -375,14 +382,16 @@ fn place_of<'a>(tree: &'a mut Tree, path: &str) -> Option<&'a mut Tree> {
 }
 
 /// It is part of idempotency keys, so a change would apply the rows of an interrupted import again.
-fn hash(value: &impl serde::Serialize) -> u128 {
+pub(super) fn hash(value: &impl serde::Serialize) -> u128 {
     xxh3_128(&postcard::to_allocvec(value).expect("it has only texts, numbers and bytes"))
 }
 
 /// Each of sixteen shards then gets enough for a full entry of its log.
 const STATES_MAX: usize = 4_096;
-/// The calls of one key wait for each other's commit, and all must end within the timeout.
+/// All must end within the timeout.
 const CALLS_MAX: usize = 512;
+/// The calls of one key in a batch. They wait for each other, so each may take about a second.
+const CALLS_IN_SEQUENCE_MAX: usize = 32;
 /// A batch ends with the row that reaches this size, so it fits into a message.
 const BATCH_BYTES: usize = 512 << 10;
 /// The elements of one part. Other calls to the shard wait behind it.
@@ -391,3 +400,47 @@ const PART_BYTES: usize = 256 << 10;
 const ELEMENT_BYTES: usize = 8;
 /// Their hashes take about 50 MiB.
 const CALLS_OF_KEY_MAX: usize = 1_000_000;
+
+#[cfg(test)]
+mod tests {
+    use ::values::signature::Structure;
+    use clusterluck::durable::import::Target;
+
+    use super::*;
+    use crate::datafiles::spill::Spill;
+
+    /// The batches of rows with these keys, which are all from one file.
+    fn packed(action: Action, file: u16, keys: &[&str]) -> Vec<Packed> {
+        let target =
+            Target { structure: Structure::Any, version: 1, collections: Vec::new(), is_cast: false };
+        let plan = Plan { kind: "accounts".to_owned(), action, id: String::new(), target, files: Vec::new() };
+        let mut spill = Spill::default();
+        for (line, key) in (1..).zip(keys) {
+            let row =
+                Converted { file, line, version: None, entry: Vec::new(), value: Vec::new(), content: 0 };
+            let value = postcard::to_allocvec(&row).unwrap();
+            spill.push(Entry { key: (*key).to_owned(), part: Vec::new(), value }).unwrap();
+        }
+        let mut batches = Vec::new();
+        let mut emit = |batch| {
+            batches.push(batch);
+            true
+        };
+        pack(&mut spill.finish().unwrap(), &plan, &mut emit).unwrap();
+        batches
+    }
+
+    #[test]
+    fn many_calls_of_one_key_are_several_batches_that_wait_for_each_other() {
+        let action = Action::Call { method: "add".to_owned(), is_cast: false };
+        let batches = packed(action, 0, &[vec!["a"; 70], vec!["b"; 32]].concat());
+        let sizes = Vec::from_iter(batches.iter().map(|batch| (batch.rows.len(), batch.continues_key)));
+        assert_eq!(sizes, [(32, false), (32, true), (38, true)]);
+    }
+
+    #[test]
+    fn the_rows_of_a_key_without_a_state_are_one_problem() {
+        let batches = packed(Action::Insert, 1, &["a", "a", "a", "b"]);
+        assert_eq!(Vec::from_iter(batches[0].faults.iter().map(|(_, fault)| fault.line)), [1, 4]);
+    }
+}

@@ -10,13 +10,14 @@ use anyhow::{Context, Result};
 use clusterluck::durable::import::{Action, ImportRow};
 use serde::{Deserialize, Serialize};
 
+use super::batches::hash;
 use super::report::Report;
 use super::{Plan, Reading};
 use crate::datafiles::convert::{Converter, member, names};
-use crate::datafiles::records::{Cell, Column, Dialect, Record, Records};
+use crate::datafiles::records::{Cell, Column, Dialect, ROUNDED, Record, Records};
 use crate::datafiles::spill::{Entry, Sorted, Spill};
 use crate::datafiles::times::Calendar;
-use crate::datafiles::{ENTRY, Fault, KEY, VALUE, VERSION, is_same_name};
+use crate::datafiles::{ENTRY, Fault, KEY, VALUE, VERSION, canonical, is_same_name};
 use crate::output::Format;
 use crate::progress_bar::ProgressBar;
 use crate::render::text::{counted, printable};
@@ -37,6 +38,8 @@ pub(super) struct Converted {
     /// The key or the number of a collection's row. It is empty if the file has no such column.
     pub(super) entry: Vec<u8>,
     pub(super) value: Vec<u8>,
+    /// The hash of the value, however it was spelt. That of a call covers its ignored columns too. An insertion needs none.
+    pub(super) content: u128,
 }
 
 /// A file whose first row has been read.
@@ -162,9 +165,16 @@ impl Rows<'_> {
             record.take(name).ok_or_else(|| vec![Fault::new(line, "the row has no key").in_column(name)])?;
         let key = key_of(&key_column)
             .map_err(|reason| vec![Fault::new(line, reason).in_column(&key_column.name)])?;
-        self.apply_options(&mut record);
-        let mut converted =
-            Converted { file: self.place, line, version: None, entry: Vec::new(), value: Vec::new() };
+        let ignored = self.apply_options(&mut record);
+        self.check_nulls(record.columns.iter().chain([&key_column]), line)?;
+        let mut converted = Converted {
+            file: self.place,
+            line,
+            version: None,
+            entry: Vec::new(),
+            value: Vec::new(),
+            content: 0,
+        };
         let mut part = self.place.to_be_bytes().to_vec();
         let of = if is_of_rows {
             let collection =
@@ -187,7 +197,14 @@ impl Rows<'_> {
         };
         self.name_fields(&mut record, key_column, of);
         self.check_header(&record, of)?;
-        converted.value = encode(&self.converter.record(&record, of)?, line)?;
+        let value = self.converter.record(&record, of)?;
+        converted.value = encode(&value, line)?;
+        if self.plan.action != Action::Insert {
+            // A column such as the number of a payment tells two calls with equal arguments apart.
+            let ignored =
+                if self.plan.action == Action::Replace { Vec::new() } else { canonical::texts(&ignored) };
+            converted.content = hash(&(&canonical::value(value, of).encode()[..], ignored));
+        }
         Ok(Entry {
             key,
             part,
@@ -195,10 +212,11 @@ impl Rows<'_> {
         })
     }
 
-    fn apply_options(&self, record: &mut Record) {
-        record
-            .columns
-            .retain(|column| !self.reading.ignore.iter().any(|name| is_same_name(name, &column.name)));
+    /// Returns the ignored columns.
+    fn apply_options(&self, record: &mut Record) -> Vec<Column> {
+        let is_ignored =
+            |column: &mut Column| self.reading.ignore.iter().any(|name| is_same_name(name, &column.name));
+        let ignored = record.columns.extract_if(.., is_ignored).collect();
         for column in &mut record.columns {
             if let Some((_, field)) =
                 self.reading.rename.iter().find(|(name, _)| is_same_name(name, &column.name))
@@ -206,6 +224,28 @@ impl Rows<'_> {
                 column.name = field.as_str().into();
             }
         }
+        ignored
+    }
+
+    /// Only `--null` can say whether the usual spellings of null are texts.
+    fn check_nulls<'a>(
+        &self,
+        columns: impl Iterator<Item = &'a Column>,
+        line: u64,
+    ) -> Result<(), Vec<Fault>> {
+        if self.reading.null.is_some() {
+            return Ok(());
+        }
+        let fault = |column: &Column| match &column.cell {
+            Cell::Csv(text, false) if matches!(text.trim(), "NULL" | r"\N") => {
+                let reason =
+                    format!("`{text}` may be null or a text: give --null '{text}', or --null '' for a text");
+                Some(Fault::new(line, reason).in_column(&column.name))
+            }
+            _ => None,
+        };
+        let faults = Vec::from_iter(columns.filter_map(fault));
+        if faults.is_empty() { Ok(()) } else { Err(faults) }
     }
 
     fn version(&mut self, record: &mut Record) -> Result<Option<u32>, Vec<Fault>> {
@@ -270,6 +310,7 @@ fn key_of(column: &Column) -> Result<String, String> {
             Err("this looks like a spreadsheet's row of totals: remove it, or put the key in quotes"
                 .to_owned())
         }
+        cell if cell.is_rounded() => Err(format!("`{}` {ROUNDED}", cell.text())),
         cell => match cell.text().len() {
             1..=KEY_BYTES_MAX => Ok(cell.text().to_owned()),
             bytes => Err(format!("the key has {bytes} bytes: expected 1 to {KEY_BYTES_MAX}")),

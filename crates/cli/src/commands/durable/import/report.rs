@@ -112,13 +112,14 @@ fn summary(imported: &Imported, has_run: bool) -> String {
     text.extend(
         (kept > 0).then(|| format!("; kept {} (--replace overwrites)", counted(kept, "existing key"))),
     );
+    text.extend((rejected > 0).then(|| format!("; rejected {}", count(rejected))));
     text.extend((repeated > 0).then(|| {
         format!(
-            "; skipped {} that an earlier import has applied (a new --id applies them again)",
-            count(repeated)
+            "\nwarning: skipped {} of {}, because an earlier import of this or another file has applied equal ones; if they are new, give a new --id",
+            count(repeated),
+            counted(stored + kept + repeated + rejected, "row")
         )
     }));
-    text.extend((rejected > 0).then(|| format!("; rejected {}", count(rejected))));
     text + "\n"
 }
 
