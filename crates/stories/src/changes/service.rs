@@ -94,7 +94,8 @@ impl Folder {
 pub(super) fn declare(load: &Load) -> App {
     let mut app = app(2).server_with(FOLDERS, folders()).server_with(DRAFTS, drafts());
     if let Some(objects) = &load.objects {
-        app = app.archive(objects.archive());
+        // The harness's tiny journal would be too short for an archive that lags, which would then get a gap.
+        app = app.archive(objects.archive()).settings(|store| store.journal_bytes(256 << 20));
     }
     let build = load.choose_build();
     if build != Build::WithoutFeeds {
