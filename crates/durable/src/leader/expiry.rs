@@ -20,11 +20,32 @@ use crate::reminders::failing;
 use crate::streams::leader as streams;
 use crate::{indexes, schedule};
 
+/// The first row that was added to the index since the scan last looked.
+///
+/// The scan does not read again what it has passed. But a turn computes its row before it commits, so the row may land behind the scan.
+#[derive(Default)]
+pub(super) struct EarliestAdded(Option<Bytes>);
+
+impl EarliestAdded {
+    pub(super) fn note(&mut self, writes: &[Write]) {
+        for (row, _) in
+            writes.iter().filter(|(row, value)| Row::of(row) == Some(Row::Expiry) && value.is_some())
+        {
+            if self.0.as_ref().is_none_or(|earliest| row < earliest) {
+                self.0 = Some(row.clone());
+            }
+        }
+    }
+}
+
 /// Runs every few seconds. It also reviews the failing items, and drops old changes and the calls that nobody waits for any more.
 pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     let (mut from, mut saved) = (rows::expiry(0, &[]), Instant::now());
     loop {
         leader.room().await;
+        if let Some(added) = leader.state().earliest_expiry.0.take() {
+            from = from.min(added);
+        }
         let until = rows::expiry(leader.state().gate.time_ms(), &[]);
         let page = expired(&leader, Span::new(from, until.clone())).await?;
         for (index, _) in page.rows {

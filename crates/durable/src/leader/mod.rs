@@ -104,6 +104,7 @@ pub(crate) struct State {
     pub(crate) transactions: Running,
     /// The keys that are in a step of a put-back. Their staged rows must not expire now.
     pub(crate) putting_back: BTreeSet<Key>,
+    earliest_expiry: expiry::EarliestAdded,
     /// A split waits for the leader to become quiet.
     is_paused: bool,
     /// A split waits for the prepared turns to finish.
@@ -173,6 +174,7 @@ impl Leader {
             locks: Locks::load(&term, &gate)?,
             transactions: Running::default(),
             putting_back: BTreeSet::new(),
+            earliest_expiry: expiry::EarliestAdded::default(),
             is_paused: false,
             is_draining: false,
             is_over: false,
@@ -262,6 +264,7 @@ impl Leader {
         if writes.iter().any(|(row, value)| garbage::is_garbage(row) && value.is_some()) {
             self.has_garbage.notify_waiters();
         }
+        state.earliest_expiry.note(&writes);
         // A task may still run just after the end. The gate takes its writes, so that it reads what it has written.
         let is_over = state.is_over;
         let is_watched = !changes.is_empty();

@@ -199,6 +199,26 @@ fn rows_indexes_events_reminders_messages_and_registers_commit_with_the_transact
 }
 
 #[test]
+fn a_key_expires_although_its_transaction_took_longer_than_its_life() {
+    in_a_world(|world| async move {
+        world.set_limit("ms between expiries", 250);
+        let build: Build = Arc::new(|store| {
+            store.spawn(KIND, Kind::new(|_| Wallet::default()).idle(SECOND / 10).delete_after(SECOND / 2))?;
+            Ok(())
+        });
+        let site = Site::start(&world, 1, (build, shards(2)), None).await?;
+        site.with(async |store| {
+            let [first, home] = apart(&store).await;
+            store.atomically((first.give(1), home.dawdle(2 * SECOND))).await??;
+            tokio::time::sleep(10 * SECOND).await;
+            assert_eq!(store.kind::<Wallet>(KIND).keys("").take(9).await?, [""; 0]);
+            Ok(())
+        })
+        .await
+    });
+}
+
+#[test]
 fn a_transaction_takes_effect_once_under_its_idempotency_key() {
     with_store(|store| async move {
         let [first, home] = apart(&store).await;

@@ -132,6 +132,7 @@ fn seeds_that_have_failed_pass() {
         (bank::STORY, 1_001_010), // a flipped bit in the header of `state.redb` hides its last commit
         (bank::UPGRADE, 1_000_348), // a torn write at version 1, and a lost disk on another node
         (bank::UPGRADE, 1_001_515), // a doubt that ends by itself when a voter has reopened its files
+        (changes::STORY, 1_001_451), // a prepared turn commits after its key should have expired
         (collections::STORY, 993), // a reader meets a leader without a quorum
         (collections::STORY, 2_843), // a leader wants a voter on a node that has already drained
         (transactions::STORY, 1_293), // the clocks leap twice before a reminder has run
