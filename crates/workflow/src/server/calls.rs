@@ -4,8 +4,9 @@ use durable::{Answered, DurableCall, DurableCx, PreparedCall};
 use genserver::Cx;
 use netkernel::host;
 
+use super::Turn;
+use super::operations::Operations;
 use super::plans::refusal;
-use super::turn::Turn;
 use super::{Phase, Server, run_at};
 use crate::format::error::Error;
 use crate::format::features::Features;
@@ -15,102 +16,93 @@ use crate::format::pending::{Pending, State, lost_call_reason};
 use crate::format::rewind::Resume;
 use crate::format::wire::Describe;
 
-impl Server {
-    /// If the function still wants such a call, as it does in an undo action, it makes the call again.
-    pub(super) fn withdraw_calls(&self, cx: &mut Cx<Self>) {
-        for pending in self.pending.values() {
-            withdraw(pending, cx);
-        }
+/// If the function still wants such a call, as it does in an undo action, it makes the call again.
+pub(super) fn withdraw_all(operations: &Operations, cx: &mut Cx<Server>) {
+    for pending in operations.values() {
+        withdraw(pending, cx);
     }
+}
 
-    /// Sends a [`marker`] after each call that has no answer yet. Its ticket is the complement of the call's.
-    pub(super) fn check_calls(&self, cx: &mut Cx<Self>) {
-        for (callee, ticket) in self.pending.values().filter_map(unanswered) {
-            if let Some(marker) = marker(callee, cx).and_then(|marker| marker.prepared()) {
-                cx.send_call(marker, !ticket);
-            }
-        }
-    }
-
-    /// The lost call for which the run is paused.
-    pub(super) fn lost_call(&self) -> Option<Id> {
-        let Phase::Paused { reason, .. } = &self.phase else { return None };
-        let mut lost = self.pending.iter().filter(|(_, pending)| pending.state() == State::CallLost);
-        lost.find(|(name, _)| lost_call_reason(name) == *reason).map(|(name, pending)| pending.id(name))
-    }
-
-    /// Only the function can record a reply. Until then a plan would miss that call, which may have undone what it repeats.
-    pub(super) fn check_calls_recorded(&self, choices: &Resume) -> Result<(), Error> {
-        match self.pending.iter().find(|(_, pending)| pending.is_sent()) {
-            Some((name, _)) if self.check_open().is_err() && !choices.repeated.is_empty() => {
-                Err(refusal(&format!(
-                    "its call `{name}` may have taken effect, and is not recorded yet: resume it without `repeat` first"
-                )))
-            }
-            _ => Ok(()),
+/// Sends a [`marker`] after each call that has no answer yet. Its ticket is the complement of the call's.
+pub(super) fn check_all(operations: &Operations, cx: &mut Cx<Server>) {
+    for (callee, ticket) in operations.values().filter_map(unanswered) {
+        if let Some(marker) = marker(callee, cx).and_then(|marker| marker.prepared()) {
+            cx.send_call(marker, !ticket);
         }
     }
 }
 
-impl Turn<'_> {
-    pub(super) fn send_call(&mut self, id: &Id, call: PreparedCall) {
-        // A cancellation that has overtaken this report has found nothing to withdraw.
-        let cancelled = self.shared.as_ref().map(|shared| shared.replay.to_cancel()).unwrap_or_default();
-        if cancelled.iter().any(|cancelled| cancelled.name == id.name) {
-            return;
-        }
-        host::reached("a call is sent as a message");
-        let ticket = host::random();
-        self.pending(id).set_state(State::CallSent { ticket, callee: Some(call.key()) });
-        self.cx.send_call(call, ticket);
-    }
+/// The lost call for which the run is paused.
+pub(super) fn lost_call(server: &Server) -> Option<Id> {
+    let Phase::Paused { reason, .. } = server.phase() else { return None };
+    let mut lost = server.pending.iter().filter(|(_, pending)| pending.state() == State::CallLost);
+    lost.find(|(name, _)| lost_call_reason(name) == *reason).map(|(name, pending)| pending.id(name))
+}
 
-    /// The function has dropped the operation.
-    pub(super) fn withdraw_call(&mut self, id: &Id) {
-        if let Some(pending) = self.run.pending.get(&id.name) {
-            withdraw(pending, self.cx);
+/// Only the function can record a reply. Until then a plan would miss that call, which may have undone what it repeats.
+pub(super) fn check_recorded(server: &Server, choices: &Resume) -> Result<(), Error> {
+    match server.pending.iter().find(|(_, pending)| pending.is_sent()) {
+        Some((name, _)) if server.check_open().is_err() && !choices.repeated.is_empty() => {
+            Err(refusal(&format!(
+                "its call `{name}` may have taken effect, and is not recorded yet: resume it without `repeat` first"
+            )))
         }
+        _ => Ok(()),
     }
+}
 
-    /// Returns whether an operation waits for it. A call that was withdrawn does not count as an attempt.
-    pub(super) fn store_answer(&mut self, answer: &Answered) -> bool {
-        let is_answered = |pending: &Pending| match pending.state() {
-            State::CallSent { ticket, .. } => ticket == answer.ticket,
-            _ => false,
-        };
-        let Some((name, pending)) = self.run.pending.iter_mut().find(|(_, pending)| is_answered(pending))
-        else {
-            return self.store_marker_answer(answer);
-        };
-        if !answer.is_withdrawn() {
-            pending.set_state(State::CallAnswered(answer));
-        } else if pending.failures > 0 || pending.attempts.ticket.is_some() {
-            pending.set_state(State::Ready);
-        } else {
-            let id = pending.id(name);
-            self.close(&id, false);
+pub(super) fn send(turn: &mut Turn<'_>, id: &Id, call: PreparedCall) {
+    // A cancellation that has overtaken this report has found nothing to withdraw.
+    let cancelled = turn.shared.as_ref().map(|shared| shared.replay.to_cancel()).unwrap_or_default();
+    if cancelled.iter().any(|cancelled| cancelled.name == id.name) {
+        return;
+    }
+    host::reached("a call is sent as a message");
+    let ticket = host::random();
+    turn.pending(id).set_state(State::CallSent { ticket, callee: Some(call.key()) });
+    turn.cx.send_call(call, ticket);
+}
+
+/// The function has dropped the operation.
+pub(super) fn withdraw_dropped(turn: &mut Turn<'_>, id: &Id) {
+    if let Some(pending) = turn.run.pending.get(&id.name) {
+        withdraw(pending, turn.cx);
+    }
+}
+
+/// Returns whether an operation waits for it. A call that was withdrawn does not count as an attempt.
+pub(super) fn store_answer(turn: &mut Turn<'_>, answer: &Answered) -> bool {
+    let is_answered = |pending: &Pending| match pending.state() {
+        State::CallSent { ticket, .. } => ticket == answer.ticket,
+        _ => false,
+    };
+    let Some((name, pending)) = turn.run.pending.iter_mut().find(|(_, pending)| is_answered(pending)) else {
+        return store_marker_answer(turn, answer);
+    };
+    if !answer.is_withdrawn() {
+        pending.set_state(State::CallAnswered(answer));
+    } else if pending.failures > 0 || pending.attempts.ticket.is_some() {
+        pending.set_state(State::Ready);
+    } else {
+        let id = pending.id(name);
+        turn.close(&id, false);
+    }
+    true
+}
+
+/// Returns whether it shows that a call is lost.
+fn store_marker_answer(turn: &mut Turn<'_>, answer: &Answered) -> bool {
+    for pending in turn.run.pending.values_mut() {
+        let call = unanswered(pending).filter(|(_, ticket)| answer.ticket == !ticket);
+        let Some(marker) = call.and_then(|(callee, _)| marker(callee, turn.cx)) else { continue };
+        // Such an answer has not waited in the inbox.
+        if answer.is_withdrawn() || matches!(marker.reply_in(answer), Err(durable::Error::Overloaded)) {
+            return false;
         }
-        true
+        pending.set_state(State::CallLost);
+        return true;
     }
-
-    /// Returns whether it shows that a call is lost.
-    fn store_marker_answer(&mut self, answer: &Answered) -> bool {
-        for pending in self.run.pending.values_mut() {
-            let call = unanswered(pending).filter(|(_, ticket)| answer.ticket == !ticket);
-            let Some(marker) = call.and_then(|(callee, _)| marker(callee, self.cx)) else { continue };
-            // Such an answer has not waited in the inbox.
-            if answer.is_withdrawn() || matches!(marker.reply_in(answer), Err(durable::Error::Overloaded)) {
-                return false;
-            }
-            pending.set_state(State::CallLost);
-            return true;
-        }
-        false
-    }
-
-    pub(super) fn is_sent(&self, id: &Id) -> bool {
-        self.run.pending.get(&id.name).is_some_and(|pending| pending.is(id) && pending.is_sent())
-    }
+    false
 }
 
 /// A call that changes no key, whatever its kind. A key answers its calls in order, so an earlier one that it passes is lost.

@@ -7,52 +7,32 @@ use durable::{DurableCx, Query};
 use genserver::{Cx, HandleCast, Outcome};
 use netkernel::host;
 
-use super::turn::Turn;
 use super::{BY_STATUS, Server, definition};
 use crate::execution::definition::Definition;
-use crate::format::deaths::Death;
+use crate::format::deaths::Process;
 use crate::format::error::Error;
-use crate::format::features::Features;
-use crate::format::journal::Id;
 use crate::format::summary::Status;
 use crate::format::wire::{LiftHolds, ReviewHolds};
 
-impl Turn<'_> {
-    pub(super) fn count_death(&mut self, id: &Id, death: Death) {
-        let death = Death { machine: death.machine.filter(|_| Features::of(self.cx).fleets), ..death };
-        let definition = definition(self.cx);
-        let now_ms = self.now_ms;
-        // The timed pause for many losses would forget the attempts, and so their deaths.
-        self.run.losses = self.run.losses.min(1);
-        let pending = self.pending(id);
-        pending.attempts.deaths.add(death, &definition.build, now_ms);
-        if let Some(notice) = pending.attempts.deaths.notice(death.hold_after) {
-            pending.last_error = Some(notice);
-        }
-        let explained = pending.attempts.deaths.take_explained();
-        if !explained.is_empty() {
-            continue_review(
-                ReviewHolds { id: host::random(), explained, kind: String::new(), cursor: None },
-                PAGE_PAUSE,
-                self.cx,
-            );
-        }
-    }
+/// Why this build must not run one of its steps.
+pub(super) fn reason(server: &Server, cx: &Cx<Server>) -> Option<String> {
+    let definition = definition(cx);
+    server.pending.iter().find_map(|(name, pending)| pending.attempts.deaths.hold(name, &definition.build))
 }
 
-impl Server {
-    /// Why this build must not run one of its steps.
-    pub(super) fn hold(&self, cx: &Cx<Self>) -> Option<String> {
-        let definition = definition(cx);
-        self.pending.iter().find_map(|(name, pending)| pending.attempts.deaths.hold(name, &definition.build))
+/// Like [`Server::retry`], for an operator.
+pub(super) async fn lift_and_retry(server: &mut Server, cx: &mut Cx<Server>) -> bool {
+    for pending in server.pending.values_mut() {
+        pending.attempts.deaths.lift_hold();
     }
+    server.retry(cx).await
+}
 
-    /// Like [`retry`](Self::retry), for an operator.
-    pub(super) async fn retry_despite_holds(&mut self, cx: &mut Cx<Self>) -> bool {
-        for pending in self.pending.values_mut() {
-            pending.attempts.deaths.lift_hold();
-        }
-        self.retry(cx).await
+/// Has the runs of all kinds lift the holds that these deaths explain.
+pub(super) fn review(explained: Vec<Process>, cx: &mut Cx<Server>) {
+    if !explained.is_empty() {
+        let review = ReviewHolds { id: host::random(), explained, kind: String::new(), cursor: None };
+        continue_review(review, PAGE_PAUSE, cx);
     }
 }
 
@@ -97,11 +77,11 @@ impl HandleCast<ReviewHolds> for Server {
 
 impl HandleCast<LiftHolds> for Server {
     async fn cast(&mut self, LiftHolds { explained }: LiftHolds, cx: &mut Cx<Self>) -> Outcome {
-        let was_held = self.hold(cx).is_some();
+        let was_held = reason(self, cx).is_some();
         for pending in self.pending.values_mut() {
             pending.attempts.deaths.lift_hold_for(&explained);
         }
-        if was_held && self.hold(cx).is_none() {
+        if was_held && reason(self, cx).is_none() {
             self.retry(cx).await;
         }
         Outcome::Continue

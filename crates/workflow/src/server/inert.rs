@@ -35,6 +35,6 @@ impl HandleCall<Describe> for Inert {
         reply: ReplyTo<Result<Payload, Error>>,
         _: &mut Cx<Self>,
     ) -> Outcome {
-        reply.send(self.0.describe())
+        reply.send(self.0.describe(Vec::new()))
     }
 }

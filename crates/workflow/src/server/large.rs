@@ -6,7 +6,6 @@ use bytes::Bytes;
 use durable::Log;
 use serde::{Deserialize, Serialize};
 
-use super::Server;
 use crate::execution::report::Report;
 use crate::format::journal::Entry;
 use crate::format::payload::{PART_BYTES, Payload, STEP_BYTES_MAX};
@@ -102,6 +101,30 @@ impl Large {
         }
     }
 
+    /// Appends an entry to the stored journal. A large result has been uploaded.
+    pub(super) fn store_entry(&mut self, journal: &mut Log<Entry>, mut entry: Entry) {
+        if let Ok(value) = &mut entry.result
+            && value.is_large()
+            && self.keep_as_result(journal.numbers().end)
+        {
+            entry.mark.bytes = Some(value.len() as u64);
+            *value = Payload::of(&format!("({} bytes)", value.len())).expect("it is a short text");
+        }
+        journal.push_trusted(&entry);
+    }
+
+    /// The journal, with its large results.
+    pub(super) async fn entries(&self, journal: &Log<Entry>) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        for (number, mut entry) in journal.range(..).take(usize::MAX).await {
+            if let Some(parts) = entry.mark.bytes.and_then(|_| self.results.get(&number.to_string())) {
+                entry.result = Ok(joined(parts).await);
+            }
+            entries.push(entry);
+        }
+        entries
+    }
+
     /// Returns whether this entry has parts: those that a worker has sent, or else the upload.
     fn keep_as_result(&mut self, entry: u64) -> bool {
         let entry = entry.to_string();
@@ -115,32 +138,4 @@ impl Large {
 async fn joined(parts: &Log<Bytes>) -> Payload {
     let parts = parts.range(..).take(usize::MAX).await;
     Payload::of_parts(&Vec::from_iter(parts.into_iter().map(|(_, part)| part)))
-}
-
-impl Server {
-    /// Appends an entry to the stored journal. A large result has been uploaded.
-    pub(super) fn store_entry(&mut self, mut entry: Entry) {
-        if let Ok(value) = &mut entry.result
-            && value.is_large()
-            && self.extras.large.keep_as_result(self.journal.numbers().end)
-        {
-            entry.mark.bytes = Some(value.len() as u64);
-            *value = Payload::of(&format!("({} bytes)", value.len())).expect("it is a short text");
-        }
-        self.journal.push_trusted(&entry);
-    }
-
-    /// The journal, with its large results.
-    pub(super) async fn entries(&self) -> Vec<Entry> {
-        let mut entries = Vec::new();
-        for (number, mut entry) in self.journal.range(..).take(usize::MAX).await {
-            if let Some(parts) =
-                entry.mark.bytes.and_then(|_| self.extras.large.results.get(&number.to_string()))
-            {
-                entry.result = Ok(joined(parts).await);
-            }
-            entries.push(entry);
-        }
-        entries
-    }
 }

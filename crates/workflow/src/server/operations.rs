@@ -6,8 +6,8 @@ use std::ops::{Deref, DerefMut};
 use durable::Log;
 use serde::{Deserialize, Serialize};
 
-use super::Server;
 use crate::format::features::Features;
+use crate::format::journal::Id;
 use crate::format::pending::Pending;
 
 /// By name.
@@ -31,31 +31,60 @@ pub(super) struct Spill {
     stored: BTreeMap<String, Pending>,
 }
 
-impl Server {
+impl Operations {
+    /// `None` if another operation has its name now.
+    pub(super) fn of(&self, id: &Id) -> Option<&Pending> {
+        self.get(&id.name).filter(|pending| pending.is(id))
+    }
+
+    pub(super) fn ids_where(&self, is_wanted: impl Fn(&Pending) -> bool) -> Vec<Id> {
+        self.iter()
+            .filter(|(_, pending)| is_wanted(pending))
+            .map(|(name, pending)| pending.id(name))
+            .collect()
+    }
+
+    pub(super) fn is_sent(&self, id: &Id) -> bool {
+        self.of(id).is_some_and(Pending::is_sent)
+    }
+
+    pub(super) fn children(&self) -> impl Iterator<Item = &str> {
+        self.values().filter_map(|pending| pending.child.as_deref())
+    }
+
+    pub(super) fn next_due_ms(&self) -> Option<u64> {
+        self.values().filter_map(|pending| pending.due_ms).min()
+    }
+
+    pub(super) fn is_failing(&self, spill: Option<&Spill>) -> bool {
+        let spilled = spill.map(|spill| spill.is_failing);
+        spilled.unwrap_or_else(|| self.values().any(|pending| pending.failures > 0))
+    }
+
     /// The server has been loaded.
-    pub(super) async fn read_spill(&mut self) {
-        let Some(spill) = &mut self.extras.spill else { return };
+    pub(super) async fn read_spill(&mut self, spill: &mut Option<Spill>) {
+        let Some(spill) = spill else { return };
         for (_, (name, pending)) in spill.changes.range(..).take(usize::MAX).await {
             match pending {
                 Some(pending) => spill.stored.insert(name, pending),
                 None => spill.stored.remove(&name),
             };
         }
-        self.pending = Operations { inline: BTreeMap::new(), spilled: Some(spill.stored.clone()) };
+        *self = Self { inline: BTreeMap::new(), spilled: Some(spill.stored.clone()) };
     }
 
     /// A turn has changed the operations.
-    pub(super) fn write_spill(&mut self, features: Features) {
-        let Operations { inline, spilled } = &mut self.pending;
+    pub(super) fn write_spill(&mut self, spill: &mut Option<Spill>, features: Features) {
+        let Self { inline, spilled } = self;
         let inline_max = if spilled.is_some() { INLINE_MAX / 4 } else { INLINE_MAX };
         let all = spilled.take().unwrap_or_else(|| std::mem::take(inline));
         if !features.spill || all.len() <= inline_max {
             *inline = all;
-            self.extras.spill = None;
+            *spill = None;
             return;
         }
         let all = spilled.insert(all);
-        let Spill { changes, is_failing, stored } = self.extras.spill.get_or_insert_default();
+        let Spill { changes, is_failing, stored } = spill.get_or_insert_default();
         if changes.len() > (CHANGES_EACH_MAX * all.len()) as u64 {
             changes.clear();
             stored.clear();
@@ -74,11 +103,6 @@ impl Server {
             }
         }
         *is_failing = all.values().any(|pending| pending.failures > 0);
-    }
-
-    pub(super) fn is_failing(&self) -> bool {
-        let spilled = self.extras.spill.as_ref().map(|spill| spill.is_failing);
-        spilled.unwrap_or_else(|| self.pending.values().any(|pending| pending.failures > 0))
     }
 }
 

@@ -5,85 +5,84 @@ use std::collections::BTreeSet;
 use durable::DurableCx;
 use genserver::Cx;
 
-use super::stopping::Stopping;
+use super::admission;
+use super::tasks;
 use super::{Server, definition};
 use crate::format::pending::State;
 use crate::format::ticket::Ticket;
 use crate::queue::{self, Grant, QUEUE_PREFIX, Release, Want};
 
-impl Server {
-    pub(super) fn tickets(&self) -> impl Iterator<Item = &Ticket> {
-        self.pending
-            .values()
-            .filter_map(|pending| pending.attempts.ticket.as_ref())
-            .chain(self.extras.stopping.iter().filter_map(Stopping::ticket))
-            .chain(&self.extras.admission)
-    }
+pub(super) fn tickets(server: &Server) -> impl Iterator<Item = &Ticket> {
+    server
+        .pending
+        .values()
+        .filter_map(|pending| pending.attempts.ticket.as_ref())
+        .chain(server.extras.stopping.tickets())
+        .chain(server.extras.admission.ticket())
+}
 
-    /// Releases those of the tickets from before a change that the run no longer has.
-    pub(super) fn release_missing(&self, before: Vec<Ticket>, cx: &mut Cx<Self>) {
-        let kept = BTreeSet::from_iter(self.tickets().map(|ticket| ticket.id));
-        for ticket in before.into_iter().filter(|ticket| !kept.contains(&ticket.id)) {
-            self.release(ticket, cx);
-        }
+/// Releases those of the tickets from before a change that the run no longer has.
+pub(super) fn release_missing(server: &Server, before: Vec<Ticket>, cx: &mut Cx<Server>) {
+    let kept = BTreeSet::from_iter(tickets(server).map(|ticket| ticket.id));
+    for ticket in before.into_iter().filter(|ticket| !kept.contains(&ticket.id)) {
+        release(server, ticket, cx);
     }
+}
 
-    pub(super) fn release(&self, ticket: Ticket, cx: &mut Cx<Self>) {
-        let queue = queue::address(&definition(cx).store, &ticket.queue);
-        // An earlier leader may still run the attempt. It is notified after this commit, which therefore must not grant the next permit.
-        let has_predecessors =
-            self.has_dismissed || self.extras.executors.len() > usize::from(self.running.is_some());
-        if has_predecessors {
-            cx.send_unlimited(&queue, Release(ticket));
-        } else {
-            cx.send_direct(&queue, Release(ticket));
-        }
+pub(super) fn release(server: &Server, ticket: Ticket, cx: &mut Cx<Server>) {
+    let queue = queue::address(&definition(cx).store, &ticket.queue);
+    // An earlier leader may still run the attempt. It is notified after this commit, which therefore must not grant the next permit.
+    if server.has_predecessors() {
+        cx.send_unlimited(&queue, Release(ticket));
+    } else {
+        cx.send_direct(&queue, Release(ticket));
     }
+}
 
-    pub(super) async fn grant(&mut self, Grant { ticket, operation }: Grant, cx: &mut Cx<Self>) {
-        if self.is_stopping(ticket.id) {
-            return;
-        }
-        // A function that has not begun has seen no entry.
-        let seen = if self.awaits_first_permit() { 0 } else { self.journal.len() };
-        let stored = match &operation {
-            Some(name) => self.pending.get_mut(name).and_then(|pending| pending.attempts.ticket.as_mut()),
-            None => self.extras.admission.as_mut(),
-        };
-        let Some(stored) = stored.filter(|stored| stored.id == ticket.id) else {
-            return self.release(ticket, cx);
-        };
-        if std::mem::replace(&mut stored.is_granted, true) {
-            // This is an audit. The run may have been paused below version 4 of the store.
-            return self.yield_if_idle(cx);
-        }
-        self.change(cx, |_| ());
-        match operation {
-            Some(_) => self.wake(seen, cx).await,
-            None => self.continue_admission(seen, cx).await,
-        }
+pub(super) async fn grant(server: &mut Server, Grant { ticket, operation }: Grant, cx: &mut Cx<Server>) {
+    if server.extras.stopping.has_ticket(ticket.id) {
+        return;
     }
+    // A function that has not begun has seen no entry.
+    let seen = if admission::awaits_first_permit(server) { 0 } else { server.journal().len() };
+    let was_granted = match &operation {
+        Some(name) => {
+            let stored = server.pending.get_mut(name).and_then(|pending| pending.attempts.ticket.as_mut());
+            mark_granted(stored, ticket.id)
+        }
+        None => server.extras.admission.mark_granted(ticket.id),
+    };
+    let Some(was_granted) = was_granted else { return release(server, ticket, cx) };
+    if was_granted {
+        // This is an audit. The run may have been paused below version 4 of the store.
+        return admission::yield_if_idle(server, cx);
+    }
+    server.change(cx, |_| ());
+    match operation {
+        Some(_) => server.wake(seen, cx).await,
+        None => admission::go_on(server, seen, cx).await,
+    }
+}
 
-    /// Has the run ask again for the permits that it waits for, in case a request was lost or a deploy has changed the queue.
-    pub(super) fn renew_tickets(&mut self, cx: &mut Cx<Self>) {
-        self.change(cx, |turn| {
-            for pending in turn.run.pending.values_mut() {
-                if let State::Queued(_) = pending.state() {
-                    pending.set_state(State::Ready);
-                }
+/// Returns whether it was granted before. `None` if the stored ticket is not this one.
+pub(super) fn mark_granted(stored: Option<&mut Ticket>, ticket: u64) -> Option<bool> {
+    let stored = stored.filter(|stored| stored.id == ticket)?;
+    Some(std::mem::replace(&mut stored.is_granted, true))
+}
+
+/// Has the run ask again for the permits that it waits for, in case a request was lost or a deploy has changed the queue.
+pub(super) fn renew(server: &mut Server, cx: &mut Cx<Server>) {
+    server.change(cx, |turn| {
+        for pending in turn.run.pending.values_mut() {
+            if let State::Queued(_) = pending.state() {
+                pending.set_state(State::Ready);
             }
-        });
-        self.renew_running_tasks(cx);
-        self.recall_from(0, cx);
-        self.ask_queue(cx);
-        self.ask_starter(cx);
-    }
-
-    /// The queues whose permits it or its ancestors hold.
-    pub(super) fn permits(&self) -> Vec<String> {
-        let own = self.extras.admission.as_ref().map(|ticket| &ticket.queue);
-        self.extras.permits.iter().chain(own).cloned().collect()
-    }
+        }
+    });
+    tasks::renew_running(server, cx);
+    server.extras.stopping.recall_from(0, cx);
+    admission::ask_queue(server, cx);
+    admission::ask_starter(server, cx);
 }
 
 /// A burst of requests must not roll back the turn that records a result, so a full inbox takes them too.

@@ -46,9 +46,15 @@ pub(super) enum Until {
     Time(u64),
 }
 
+/// What happens in place of an illegal change of phase.
+pub(super) struct Illegal {
+    pub(super) reason: String,
+    /// A run in progress pauses until an operator acts. Any other key keeps its phase, because a pause would replace its outcome or its input.
+    pub(super) pauses_until: Option<Until>,
+}
+
 impl Phase {
-    /// Every change of a run's phase goes through here. Returns the previous phase.
-    pub(super) fn transition(&mut self, next: Self) -> Self {
+    pub(super) fn check_transition(&self, next: &Self) -> Result<(), Illegal> {
         let is_legal = match self {
             // A start. The run may first wait for its queue, or pause because that is not declared.
             Self::Absent => next.is_in_progress() || matches!(next, Self::Scheduled(_)),
@@ -59,8 +65,17 @@ impl Phase {
             // A run is resumed. A schedule is set again, or is deleted before its runs have ended.
             Self::Ended { .. } => matches!(next, Self::Waiting(_) | Self::Scheduled(_) | Self::Absent),
         };
-        debug_assert!(is_legal, "a run cannot go from {} to {}", self.name(), next.name());
-        std::mem::replace(self, next)
+        if is_legal {
+            return Ok(());
+        }
+        Err(Illegal {
+            reason: format!(
+                "a run cannot go from {} to {}: report this bug of clusterluck",
+                self.name(),
+                next.name()
+            ),
+            pauses_until: self.is_in_progress().then_some(Until::Time(u64::MAX)),
+        })
     }
 
     /// `None` before the start.
@@ -100,8 +115,16 @@ mod tests {
     use super::*;
 
     #[test]
-    #[cfg_attr(debug_assertions, should_panic = "a run cannot go from ended to active")]
-    fn an_illegal_transition_panics_only_in_a_debug_build() {
-        Phase::Ended { at_ms: 0, outcome: Ok(Payload::unit()) }.transition(Phase::Active);
+    fn an_illegal_transition_pauses_a_run_for_good_and_leaves_an_outcome_alone() {
+        let illegal = Phase::Active.check_transition(&Phase::Absent).expect_err("it has not ended");
+        assert!(illegal.reason.starts_with("a run cannot go from active to absent"), "{}", illegal.reason);
+        assert!(matches!(illegal.pauses_until, Some(Until::Time(u64::MAX))));
+        let paused = Phase::Paused { reason: illegal.reason, until: Until::Time(u64::MAX) };
+        assert!(Phase::Active.check_transition(&paused).is_ok());
+
+        let ended = Phase::Ended { at_ms: 0, outcome: Ok(Payload::unit()) };
+        assert!(
+            ended.check_transition(&Phase::Active).expect_err("it was not resumed").pauses_until.is_none()
+        );
     }
 }

@@ -8,6 +8,7 @@ use futures_util::future::{join_all, try_join_all};
 use genserver::Cx;
 use values::cbor::Form;
 
+use super::calls;
 use super::{Phase, Server, definition, now_ms, run_at};
 use crate::execution::{Execution, check};
 use crate::format::ending::{Dropped, Ending};
@@ -21,134 +22,132 @@ use crate::format::wire::{Await, Control, Describe, KIND_PREFIX, ResumeInDetail}
 use crate::replay::{End, History, Replay, Setup};
 use crate::resume::{self, Facts, Message, Plan, Stop};
 
-impl Server {
-    /// The run is about to end. An ending that is too large is lost, so that a resume replays the run as it does an old journal.
-    pub(super) fn store_ending(&mut self, status: Status, cx: &mut Cx<Self>) {
-        if !Features::of(cx).resume_facts {
-            return;
-        }
-        let ending = match &self.running {
-            _ if status == Status::Terminated => Some(self.ending_by_termination()),
-            Some(running) => running.execution.lock().replay.ending(),
-            None => None,
-        };
-        // A run without a result has room for a thousand dropped operations.
-        let bytes_max = if status == Status::Completed { BYTES_MAX } else { 2 * BYTES_MAX };
-        let fits = |ending: &Ending| {
-            Payload::unlimited(ending, Form::Compact).is_ok_and(|encoded| encoded.len() <= bytes_max)
-        };
-        self.checks.ending = ending.filter(fits).map(Box::new);
+/// The run is about to end. An ending that is too large is lost, so that a resume replays the run as it does an old journal.
+pub(super) fn store_ending(server: &mut Server, status: Status, cx: &mut Cx<Server>) {
+    if !Features::of(cx).resume_facts {
+        return;
     }
+    let ending = match server.execution() {
+        _ if status == Status::Terminated => Some(ending_by_termination(server)),
+        Some(execution) => execution.lock().replay.ending(),
+        None => None,
+    };
+    // A run without a result has room for a thousand dropped operations.
+    let bytes_max = if status == Status::Completed { BYTES_MAX } else { 2 * BYTES_MAX };
+    let fits = |ending: &Ending| {
+        Payload::unlimited(ending, Form::Compact).is_ok_and(|encoded| encoded.len() <= bytes_max)
+    };
+    server.checks.store_ending(ending.filter(fits));
+}
 
-    fn ending_by_termination(&self) -> Ending {
-        let entries = usize::try_from(self.journal.len()).unwrap_or(usize::MAX);
-        let deadlines = self.pending.iter().filter(|(_, pending)| pending.mark.until_ms.is_some());
-        let dropped = deadlines.map(|(name, sleep)| Dropped {
-            entry: Entry::dropped(&sleep.id(name)),
-            winner: entries,
-            latest: entries,
-        });
-        Ending { entries, dropped: dropped.collect(), ..Ending::default() }
+fn ending_by_termination(server: &Server) -> Ending {
+    let entries = usize::try_from(server.journal().len()).unwrap_or(usize::MAX);
+    let deadlines = server.pending.iter().filter(|(_, pending)| pending.mark.until_ms.is_some());
+    let dropped = deadlines.map(|(name, sleep)| Dropped {
+        entry: Entry::dropped(&sleep.id(name)),
+        winner: entries,
+        latest: entries,
+    });
+    Ending { entries, dropped: dropped.collect(), ..Ending::default() }
+}
+
+/// Replays a copy of a function that has failed, for the facts that the run lacks: its ending, and the signals that it has received.
+///
+/// `None` unless the copy takes the same operations, and then fails too. A deploy may prevent that, but may reword the failure.
+fn replay_failure(
+    server: &Server,
+    history: &History,
+    cx: &mut Cx<Server>,
+) -> Option<(Ending, BTreeMap<usize, usize>)> {
+    let Phase::Ended { outcome: Err(failure), .. } = server.phase() else { return None };
+    let lacks_facts = server.checks.ending().is_none() || history.signals().next().is_some();
+    if !lacks_facts || failure.status() == Status::Terminated {
+        return None;
     }
-
-    /// Replays a copy of a function that has failed, for the facts that the run lacks: its ending, and the signals that it has received.
-    ///
-    /// `None` unless the copy takes the same operations, and then fails too. A deploy may prevent that, but may reword the failure.
-    fn replay_failure(
-        &self,
-        history: &History,
-        cx: &mut Cx<Self>,
-    ) -> Option<(Ending, BTreeMap<usize, usize>)> {
-        let Phase::Ended { outcome: Err(failure), .. } = &self.phase else { return None };
-        let lacks_facts = self.checks.ending.is_none() || history.signals().next().is_some();
-        if !lacks_facts || failure.status() == Status::Terminated {
-            return None;
-        }
-        let definition = definition(cx);
-        let setup = Setup {
-            policy: self.policy(),
-            build: definition.build.clone(),
-            features: Features::all(),
-            unseen: history.entries().len(),
-            reconciled: self.checks.reconciled,
-            waits: BTreeMap::new(),
-        };
-        let journal = Replay::of(history.entries().to_vec(), setup, None);
-        let copy = Execution::new(definition, (cx.key().to_owned(), self.nonce), journal, None);
-        let mut function = copy.function();
-        let Some(End::Returned(Err(replayed))) = check::replay(&copy, &mut function) else { return None };
-        let replay = &copy.lock().replay;
-        let is_reached = |(_, entry): (usize, &Entry)| replay.history().is_reached(&entry.name, entry.nth);
-        if replayed.status() != failure.status() || !history.operations().all(is_reached) {
-            return None;
-        }
-        Some((replay.ending()?, replay.received_signals().clone()))
+    let definition = definition(cx);
+    let setup = Setup {
+        policy: server.policy(),
+        build: definition.build.clone(),
+        features: Features::all(),
+        unseen: history.entries().len(),
+        reconciled: server.checks.reconciled(),
+        waits: BTreeMap::new(),
+    };
+    let journal = Replay::of(history.entries().to_vec(), setup, None);
+    let copy = Execution::new(definition, (cx.key().to_owned(), server.nonce()), journal, None);
+    let mut function = copy.function();
+    let Some(End::Returned(Err(replayed))) = check::replay(&copy, &mut function) else { return None };
+    let replay = &copy.lock().replay;
+    let is_reached = |(_, entry): (usize, &Entry)| replay.history().is_reached(&entry.name, entry.nth);
+    if replayed.status() != failure.status() || !history.operations().all(is_reached) {
+        return None;
     }
+    Some((replay.ending()?, replay.received_signals().clone()))
+}
 
-    /// Unless it is a dry run, this deletes the runs that start again. So the caller must then apply the plan.
-    pub(super) async fn plan(
-        &mut self,
-        choices: &Resume,
-        cx: &mut Cx<Self>,
-    ) -> Result<(Rewind, Resumed), Error> {
-        self.check_calls_recorded(choices)?;
-        let Plan { mut rewind, mut resumed, messages, children } = {
-            let journal = Replay::of(self.entries().await, Setup::default(), None);
-            let (replayed_ending, received) = self.replay_failure(journal.history(), cx).unzip();
-            let (stop, ending) = match &self.phase {
-                Phase::Ended { at_ms, outcome } => {
-                    (Stop::Ended { outcome, at_ms: *at_ms }, self.checks.ending.as_deref())
-                }
-                _ => (Stop::Paused, None),
-            };
-            let now_ms = now_ms(cx);
-            let plan_with = |ending| {
-                let facts = Facts::new(journal.history(), ending, received.as_ref());
-                resume::plan(&facts, stop, choices, now_ms)
-            };
-            let plan = match (ending, &replayed_ending) {
-                // A replay saves questions. It adds none to choices that suffice without it.
-                (None, Some(replayed)) => {
-                    plan_with(Some(replayed)).or_else(|question| plan_with(None).map_err(|_| question))
-                }
-                _ => plan_with(ending),
-            };
-            plan.map_err(|reason| refusal(&reason))?
+/// Unless it is a dry run, this deletes the runs that start again. So the caller must then apply the plan.
+pub(super) async fn plan(
+    server: &mut Server,
+    choices: &Resume,
+    cx: &mut Cx<Server>,
+) -> Result<(Rewind, Resumed), Error> {
+    calls::check_recorded(server, choices)?;
+    let Plan { mut rewind, mut resumed, messages, children } = {
+        let journal = Replay::of(server.entries().await, Setup::default(), None);
+        let (replayed_ending, received) = replay_failure(server, journal.history(), cx).unzip();
+        let (stop, ending) = match server.phase() {
+            Phase::Ended { at_ms, outcome } => {
+                (Stop::Ended { outcome, at_ms: *at_ms }, server.checks.ending())
+            }
+            _ => (Stop::Paused, None),
         };
-        if !resumed.details.awaited_signals.is_empty() && !Features::of(cx).resume_facts {
-            return Err(Error::needs_version(4, "resumes that wait for a signal again"));
-        }
-        if !Features::of(cx).resume_facts {
-            rewind.waived_deadlines = None;
-            rewind.inputs.clear();
-        }
-        let statuses = statuses(&messages, cx).await?;
-        let replaced = resume::runs_to_replace(&messages, &statuses).map_err(|reason| refusal(&reason))?;
-        resumed.details.replaced_runs = replaced.iter().take(SHOWN_MAX).cloned().collect();
+        let now_ms = now_ms(cx);
+        let plan_with = |ending| {
+            let facts = Facts::new(journal.history(), ending, received.as_ref());
+            resume::plan(&facts, stop, choices, now_ms)
+        };
+        let plan = match (ending, &replayed_ending) {
+            // A replay saves questions. It adds none to choices that suffice without it.
+            (None, Some(replayed)) => {
+                plan_with(Some(replayed)).or_else(|question| plan_with(None).map_err(|_| question))
+            }
+            _ => plan_with(ending),
+        };
+        plan.map_err(|reason| refusal(&reason))?
+    };
+    if !resumed.details.awaited_signals.is_empty() && !Features::of(cx).resume_facts {
+        return Err(Error::needs_version(4, "resumes that wait for a signal again"));
+    }
+    if !Features::of(cx).resume_facts {
+        rewind.waived_deadlines = None;
+        rewind.inputs.clear();
+    }
+    let statuses = statuses(&messages, cx).await?;
+    let replaced = resume::runs_to_replace(&messages, &statuses).map_err(|reason| refusal(&reason))?;
+    resumed.details.replaced_runs = replaced.iter().take(SHOWN_MAX).cloned().collect();
 
-        let mut previews = Vec::new();
-        for (name, _, child) in children.iter().take(SHOWN_MAX) {
-            previews.push(preview(run_at(child, cx), rewind.choices.for_child(name)));
-        }
-        for ((name, nth, _), preview) in children.iter().zip(join_all(previews).await) {
-            match preview {
-                Ok(of_child) => resumed.details.add_child(name, of_child),
-                Err(Error::Invalid { reason }) => {
-                    resumed.details.questions.push(child_question(name, *nth, &reason));
-                }
-                Err(error) => {
-                    resumed.details.questions.push(format!("the child `{name}` has not answered: {error}"));
-                }
+    let mut previews = Vec::new();
+    for (name, _, child) in children.iter().take(SHOWN_MAX) {
+        previews.push(preview(run_at(child, cx), rewind.choices.for_child(name)));
+    }
+    for ((name, nth, _), preview) in children.iter().zip(join_all(previews).await) {
+        match preview {
+            Ok(of_child) => resumed.details.add_child(name, of_child),
+            Err(Error::Invalid { reason }) => {
+                resumed.details.questions.push(child_question(name, *nth, &reason));
+            }
+            Err(error) => {
+                resumed.details.questions.push(format!("the child `{name}` has not answered: {error}"));
             }
         }
-        // The new start follows this message.
-        for run in replaced.iter().filter(|_| !choices.is_dry_run) {
-            if let Some(run) = receiver(run, cx) {
-                cx.send_unlimited(&run, Control::Delete);
-            }
-        }
-        Ok((rewind, resumed))
     }
+    // The new start follows this message.
+    for run in replaced.iter().filter(|_| !choices.is_dry_run) {
+        if let Some(run) = receiver(run, cx) {
+            cx.send_unlimited(&run, Control::Delete);
+        }
+    }
+    Ok((rewind, resumed))
 }
 
 /// What a failed child would do with its parent's choices.

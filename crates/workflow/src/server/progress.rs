@@ -2,44 +2,60 @@
 
 use std::collections::BTreeSet;
 
-use durable::Value;
+use durable::{Log, Value};
 use genserver::Cx;
+use serde::{Deserialize, Serialize};
 
 use super::{Flush, Server};
 use crate::format::features::Features;
-use crate::format::journal::{Progress, Sort};
+use crate::format::journal::{Entry, Progress, Sort};
+use crate::format::policy::Policy;
 use crate::format::rewind::Rewind;
 
-impl Server {
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct ProgressLog(Log<Progress<Value>>);
+
+impl ProgressLog {
     pub(super) fn emit(&mut self, progress: Progress<Value>) {
-        self.progress.push(progress);
-        self.progress.keep_last(PROGRESS_MAX);
+        self.0.push(progress);
+        self.0.keep_last(PROGRESS_MAX);
     }
 
     /// The note of this resume is the journal's next entry. The values of steps that have failed are discarded already.
     ///
     /// A step without values gets no mark, because a reader that ignores names would discard those of another step.
-    pub(super) async fn discard_progress(&mut self, rewind: &Rewind, cx: &mut Cx<Self>) {
-        let voided = BTreeSet::from_iter(rewind.voided.before(self.journal.numbers().end));
-        let Some(first) = voided.first().filter(|_| !self.progress.is_empty()) else { return };
-        let unmarked =
-            if self.policy().records_facts { BTreeSet::new() } else { self.emitting_steps().await };
-        for (number, entry) in self.journal.range(*first..).take(usize::MAX).await {
+    pub(super) async fn discard_voided(
+        &mut self,
+        stale: &mut Vec<u64>,
+        journal: &Log<Entry>,
+        rewind: &Rewind,
+        policy: Policy,
+        cx: &mut Cx<Server>,
+    ) {
+        let voided = BTreeSet::from_iter(rewind.voided.before(journal.numbers().end));
+        let Some(first) = voided.first().filter(|_| !self.0.is_empty()) else { return };
+        let unmarked = if policy.records_facts { BTreeSet::new() } else { self.emitting_steps().await };
+        for (number, entry) in journal.range(*first..).take(usize::MAX).await {
             let has_values = entry.mark.has_progress
                 || (entry.sort == Sort::Step && entry.result.is_ok() && unmarked.contains(&entry.name));
             if has_values && voided.contains(&number) {
-                self.extras.stale_progress.push(number);
+                stale.push(number);
             }
         }
-        self.discard_more_progress(cx).await;
+        self.discard_more(stale, journal, cx).await;
     }
 
-    /// Marks as many steps as fit into a turn, the latest first. No report is stored meanwhile, so no new value precedes its mark.
-    pub(super) async fn discard_more_progress(&mut self, cx: &mut Cx<Self>) {
+    /// Marks as many `stale` steps as fit into a turn, the latest first. No report is stored meanwhile, so no new value precedes its mark.
+    pub(super) async fn discard_more(
+        &mut self,
+        stale: &mut Vec<u64>,
+        journal: &Log<Entry>,
+        cx: &mut Cx<Server>,
+    ) {
         let marks_max = if Features::of(cx).progress_backlog { MARKS_AT_ONCE } else { usize::MAX };
-        let stale = &mut self.extras.stale_progress;
         for number in stale.split_off(stale.len().saturating_sub(marks_max)).into_iter().rev() {
-            if let Some(entry) = self.journal.get(number).await {
+            if let Some(entry) = journal.get(number).await {
                 self.emit(Progress::Restarted(entry.name));
             }
         }
@@ -49,7 +65,7 @@ impl Server {
     /// The names of all steps that have values in the log.
     async fn emitting_steps(&self) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
-        let mut rows = self.progress.range(..);
+        let mut rows = self.0.range(..);
         while let Some((_, progress)) = rows.next().await {
             if let Progress::Value(name, _) = progress {
                 names.insert(name);

@@ -12,7 +12,8 @@ use genserver::Cx;
 use netkernel::host;
 use serde::{Deserialize, Serialize};
 
-use super::turn::Turn;
+use super::Turn;
+use super::admission;
 use super::{Server, definition, now_ms};
 use crate::execution::activity::STOPS_WITHIN;
 use crate::execution::handover::stop_thread;
@@ -22,141 +23,48 @@ use crate::format::ticket::Ticket;
 use crate::format::wire::Alarm;
 use crate::queue::{self, Recall};
 
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct StoppingAttempts(Vec<Stopping>);
+
 #[derive(Serialize, Deserialize)]
-pub(super) enum Stopping {
+enum Stopping {
     /// Its worker or its queue reports its end.
     Task(Ticket),
     /// The run asks its node.
     Thread { thread: Thread, ticket: Option<Ticket>, since_ms: u64 },
 }
 
-impl Stopping {
-    pub(super) fn ticket(&self) -> Option<&Ticket> {
-        match self {
-            Self::Task(ticket) => Some(ticket),
-            Self::Thread { ticket, .. } => ticket.as_ref(),
-        }
+impl StoppingAttempts {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    pub(super) fn has_ticket(&self, id: u64) -> bool {
-        self.ticket().is_some_and(|ticket| ticket.id == id)
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
     }
 
-    /// With when the run gave it up.
-    fn thread(&self) -> Option<(&Thread, u64)> {
-        match self {
-            Self::Task(_) => None,
-            Self::Thread { thread, since_ms, .. } => Some((thread, *since_ms)),
-        }
-    }
-}
-
-impl Turn<'_> {
-    /// Gives up the attempt of a pending operation, if a worker or a thread has it.
-    pub(super) fn stop_attempt(&mut self, name: &str) {
-        let Some(attempts) = self.run.pending.get_mut(name).map(|pending| &mut pending.attempts) else {
-            return;
-        };
-        let Some(runner) = attempts.runner.take() else { return };
-        host::reached("a run waits for an attempt to stop");
-        let ticket = attempts.ticket.take();
-        let stopping = match runner {
-            Runner::Worker { claim, .. } => {
-                let ticket = ticket.expect("a task keeps its ticket while a worker has it");
-                if Features::of(self.cx).fleets {
-                    self.run.extras.unreported.add(ticket.id, claim);
-                }
-                Stopping::Task(ticket)
-            }
-            Runner::Thread(thread) => {
-                self.cx.remind(STOPPING, CHECK_PAUSE_MIN, Alarm::Stopping);
-                Stopping::Thread { thread, ticket, since_ms: self.now_ms }
-            }
-        };
-        self.run.extras.stopping.push(stopping);
+    pub(super) fn tickets(&self) -> impl Iterator<Item = &Ticket> {
+        self.0.iter().filter_map(Stopping::ticket)
     }
 
-    /// The function leaves memory, so nothing would take the results of its blocking steps.
-    pub(super) fn stop_threads(&mut self) {
-        let blocking = self
-            .run
-            .pending
-            .iter()
-            .filter(|(_, pending)| matches!(pending.attempts.runner, Some(Runner::Thread(_))));
-        for name in Vec::from_iter(blocking.map(|(name, _)| name.clone())) {
-            self.stop_attempt(&name);
-        }
-    }
-}
-
-impl Server {
-    /// The function has ended. Returns whether the run must wait for an attempt.
-    pub(super) fn stop_attempts(&mut self, cx: &mut Cx<Self>) -> bool {
-        let open = self
-            .pending
-            .iter()
-            .filter(|(_, pending)| pending.attempts.task.is_some() || pending.attempts.runner.is_some());
-        let ids = Vec::from_iter(open.map(|(name, pending)| pending.id(name)));
-        if !ids.is_empty() {
-            self.change(cx, |mut turn| {
-                for id in &ids {
-                    turn.stop_attempt(&id.name);
-                    turn.pending(id).attempts.ticket = None;
-                }
-            });
-        }
-        !self.extras.stopping.is_empty()
+    pub(super) fn add_task(&mut self, ticket: Ticket) {
+        self.0.push(Stopping::Task(ticket));
     }
 
-    pub(super) fn is_stopping(&self, ticket: u64) -> bool {
-        self.extras.stopping.iter().any(|attempt| attempt.has_ticket(ticket))
-    }
-
-    /// Whether a worker or a thread may be running one of its attempts.
-    pub(super) fn works_elsewhere(&self) -> bool {
-        !self.extras.stopping.is_empty()
-            || self.pending.values().any(|pending| pending.attempts.runner.is_some())
+    pub(super) fn has_ticket(&self, ticket: u64) -> bool {
+        self.0.iter().any(|attempt| attempt.has_ticket(ticket))
     }
 
     /// Whether a permit would leak if the key were deleted now. The queue of a task does without the run.
     pub(super) fn keeps_permit_of_thread(&self) -> bool {
-        self.extras.stopping.iter().any(|attempt| matches!(attempt, Stopping::Thread { ticket: Some(_), .. }))
-    }
-
-    pub(super) async fn task_has_stopped(&mut self, ticket: u64, cx: &mut Cx<Self>) {
-        self.forget_stopped(|attempt| attempt.has_ticket(ticket), cx).await;
-    }
-
-    /// Asks the nodes of the threads, ever more rarely.
-    pub(super) async fn check_threads(&mut self, cx: &mut Cx<Self>) {
-        let definition = &definition(cx);
-        let threads = Vec::from_iter(
-            self.extras.stopping.iter().filter_map(|attempt| Some(attempt.thread()?.0.clone())),
-        );
-        let ask = |thread: Thread| async move { stop_thread(definition, &thread).await.then_some(thread.id) };
-        let ended = join_all(threads.into_iter().map(ask)).await;
-        self.forget_stopped(
-            |attempt| attempt.thread().is_some_and(|(thread, _)| ended.contains(&Some(thread.id))),
-            cx,
-        )
-        .await;
-
-        let Some(since_ms) =
-            self.extras.stopping.iter().filter_map(|attempt| Some(attempt.thread()?.1)).max()
-        else {
-            return;
-        };
-        let waited = Duration::from_millis(now_ms(cx).saturating_sub(since_ms));
-        if waited >= STOPS_WITHIN {
-            self.warn("it waits for a blocking step that does not stop: have the step call `check`, or restart its node", cx);
-        }
-        cx.remind(STOPPING, (waited / 4).clamp(CHECK_PAUSE_MIN, CHECK_PAUSE_MAX), Alarm::Stopping);
+        self.0.iter().any(|attempt| matches!(attempt, Stopping::Thread { ticket: Some(_), .. }))
     }
 
     /// Recalls the tasks among the stopping attempts from this place on. With a message for each, a thousand would not fit into a turn.
-    pub(super) fn recall_from(&self, first: usize, cx: &mut Cx<Self>) {
+    pub(super) fn recall_from(&self, first: usize, cx: &mut Cx<Server>) {
         let mut by_queue = BTreeMap::<&str, Vec<u64>>::new();
-        for attempt in self.extras.stopping.iter().skip(first) {
+        for attempt in self.0.iter().skip(first) {
             if let Stopping::Task(ticket) = attempt {
                 by_queue.entry(&ticket.queue).or_default().push(ticket.id);
             }
@@ -169,13 +77,119 @@ impl Server {
             }
         }
     }
+}
 
-    async fn forget_stopped(&mut self, has_stopped: impl Fn(&Stopping) -> bool, cx: &mut Cx<Self>) {
-        self.change(cx, |turn| turn.run.extras.stopping.retain(|attempt| !has_stopped(attempt)));
-        if self.extras.stopping.is_empty() {
-            self.wake(self.journal.len(), cx).await;
-            self.yield_if_idle(cx);
+impl Stopping {
+    fn ticket(&self) -> Option<&Ticket> {
+        match self {
+            Self::Task(ticket) => Some(ticket),
+            Self::Thread { ticket, .. } => ticket.as_ref(),
         }
+    }
+
+    fn has_ticket(&self, id: u64) -> bool {
+        self.ticket().is_some_and(|ticket| ticket.id == id)
+    }
+
+    /// With when the run gave it up.
+    fn thread(&self) -> Option<(&Thread, u64)> {
+        match self {
+            Self::Task(_) => None,
+            Self::Thread { thread, since_ms, .. } => Some((thread, *since_ms)),
+        }
+    }
+}
+
+/// Gives up the attempt of a pending operation, if a worker or a thread has it.
+pub(super) fn stop_attempt(turn: &mut Turn<'_>, name: &str) {
+    let Some(attempts) = turn.run.pending.get_mut(name).map(|pending| &mut pending.attempts) else {
+        return;
+    };
+    let Some(runner) = attempts.runner.take() else { return };
+    host::reached("a run waits for an attempt to stop");
+    let ticket = attempts.ticket.take();
+    let stopping = match runner {
+        Runner::Worker { claim, .. } => {
+            let ticket = ticket.expect("a task keeps its ticket while a worker has it");
+            if Features::of(turn.cx).fleets {
+                turn.run.extras.unreported.add(ticket.id, claim);
+            }
+            Stopping::Task(ticket)
+        }
+        Runner::Thread(thread) => {
+            turn.cx.remind(STOPPING, CHECK_PAUSE_MIN, Alarm::Stopping);
+            Stopping::Thread { thread, ticket, since_ms: turn.now_ms }
+        }
+    };
+    turn.run.extras.stopping.0.push(stopping);
+}
+
+/// The function leaves memory, so nothing would take the results of its blocking steps.
+pub(super) fn stop_threads(turn: &mut Turn<'_>) {
+    for id in turn.run.pending.ids_where(|pending| matches!(pending.attempts.runner, Some(Runner::Thread(_))))
+    {
+        stop_attempt(turn, &id.name);
+    }
+}
+
+/// The function has ended. Returns whether the run must wait for an attempt.
+pub(super) fn stop_attempts(server: &mut Server, cx: &mut Cx<Server>) -> bool {
+    let ids = server
+        .pending
+        .ids_where(|pending| pending.attempts.task.is_some() || pending.attempts.runner.is_some());
+    if !ids.is_empty() {
+        server.change(cx, |turn| {
+            for id in &ids {
+                stop_attempt(turn, &id.name);
+                turn.pending(id).attempts.ticket = None;
+            }
+        });
+    }
+    !server.extras.stopping.is_empty()
+}
+
+/// Whether a worker or a thread may be running one of its attempts.
+pub(super) fn works_elsewhere(server: &Server) -> bool {
+    !server.extras.stopping.is_empty()
+        || server.pending.values().any(|pending| pending.attempts.runner.is_some())
+}
+
+pub(super) async fn task_has_stopped(server: &mut Server, ticket: u64, cx: &mut Cx<Server>) {
+    forget_stopped(server, |attempt| attempt.has_ticket(ticket), cx).await;
+}
+
+/// Asks the nodes of the threads, ever more rarely.
+pub(super) async fn check_threads(server: &mut Server, cx: &mut Cx<Server>) {
+    let definition = &definition(cx);
+    let threads = Vec::from_iter(
+        server.extras.stopping.0.iter().filter_map(|attempt| Some(attempt.thread()?.0.clone())),
+    );
+    let ask = |thread: Thread| async move { stop_thread(definition, &thread).await.then_some(thread.id) };
+    let ended = join_all(threads.into_iter().map(ask)).await;
+    forget_stopped(
+        server,
+        |attempt| attempt.thread().is_some_and(|(thread, _)| ended.contains(&Some(thread.id))),
+        cx,
+    )
+    .await;
+
+    let Some(since_ms) =
+        server.extras.stopping.0.iter().filter_map(|attempt| Some(attempt.thread()?.1)).max()
+    else {
+        return;
+    };
+    let waited = Duration::from_millis(now_ms(cx).saturating_sub(since_ms));
+    if waited >= STOPS_WITHIN {
+        server.checks.warn("it waits for a blocking step that does not stop: have the step call `check`, or restart its node", cx);
+    }
+    cx.remind(STOPPING, (waited / 4).clamp(CHECK_PAUSE_MIN, CHECK_PAUSE_MAX), Alarm::Stopping);
+}
+
+async fn forget_stopped(server: &mut Server, has_stopped: impl Fn(&Stopping) -> bool, cx: &mut Cx<Server>) {
+    server.change(cx, |turn| turn.run.extras.stopping.0.retain(|attempt| !has_stopped(attempt)));
+    if server.extras.stopping.is_empty() {
+        server.wake(server.journal().len(), cx).await;
+        admission::yield_if_idle(server, cx);
     }
 }
 

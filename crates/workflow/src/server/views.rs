@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use durable::{DurableCx, IndexValues, Kind};
 use genserver::Cx;
+use serde::{Deserialize, Serialize};
 
-use super::turn::Turn;
+use super::Turn;
 use super::{Server, definition};
 use crate::execution::Execution;
 use crate::execution::definition::Definition;
@@ -18,54 +19,64 @@ use crate::format::payload::Payload;
 use crate::format::summary::RunInfo;
 use crate::replay::End;
 
-impl Turn<'_> {
-    /// A replay sets all earlier views again, so only one that has reached the end of its journal counts.
-    pub(super) fn store_view(&mut self) {
-        let Some(shared) = self.shared.as_deref_mut().filter(|shared| shared.view.is_some()) else { return };
-        let is_current = match shared.end {
-            Some(End::Returned(_) | End::Restarted(_)) => true,
-            Some(End::Paused(_)) => shared.replay.unreached_after(0).next().is_none(),
-            None => shared.replay.is_settled(),
-        };
-        if !is_current {
-            return;
-        }
-        let view = shared.view.take();
-        self.run.set_view(view, self.cx);
+/// It outlasts a restart, and the end of the run.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct StoredView(Option<Payload>);
+
+impl StoredView {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    pub(super) fn get(&self) -> Option<&Payload> {
+        self.0.as_ref()
     }
 }
 
-impl Server {
-    pub(super) fn store_initial_view(&mut self, input: &Payload, cx: &mut Cx<Self>) {
-        let definition = definition(cx);
-        let Some(view) = definition.initial_view_of(cx.key(), input, self.started_ms) else { return };
-        match view {
-            Ok(view) => self.set_view(Some(view), cx),
-            Err(reason) => {
-                let warning = format!("its initial view cannot be stored: {reason}");
-                definition.report(cx.key(), &warning);
-                self.warn(&warning, cx);
-            }
+/// A replay sets all earlier views again, so only one that has reached the end of its journal counts.
+pub(super) fn store(turn: &mut Turn<'_>) {
+    let Some(shared) = turn.shared.as_deref_mut().filter(|shared| shared.view.is_some()) else { return };
+    let is_current = match shared.end {
+        Some(End::Returned(_) | End::Restarted(_)) => true,
+        Some(End::Paused(_)) => shared.replay.unreached_after(0).next().is_none(),
+        None => shared.replay.is_settled(),
+    };
+    if !is_current {
+        return;
+    }
+    let view = shared.view.take();
+    set(turn.run, view, turn.cx);
+}
+
+pub(super) fn store_initial(server: &mut Server, input: &Payload, cx: &mut Cx<Server>) {
+    let definition = definition(cx);
+    let Some(view) = definition.initial_view_of(cx.key(), input, server.started_ms()) else { return };
+    match view {
+        Ok(view) => set(server, Some(view), cx),
+        Err(reason) => {
+            let warning = format!("its initial view cannot be stored: {reason}");
+            definition.report(cx.key(), &warning);
+            server.checks.warn(&warning, cx);
         }
     }
+}
 
-    /// Each execution begins with it, as if its function had set it first. So a deploy can add or change it.
-    pub(super) fn replay_initial_view(&self, execution: &Execution, cx: &mut Cx<Self>) {
-        let definition = definition(cx);
-        let Some(input) = definition.initial_view.as_ref().and_then(|_| execution.lock().replay.input())
-        else {
-            return;
-        };
-        let view = definition.initial_view_of(cx.key(), &input, self.started_ms);
-        execution.lock().view = view.and_then(Result::ok);
-    }
+/// Each execution begins with it, as if its function had set it first. So a deploy can add or change it.
+pub(super) fn replay_initial(server: &Server, execution: &Execution, cx: &mut Cx<Server>) {
+    let definition = definition(cx);
+    let Some(input) = definition.initial_view.as_ref().and_then(|_| execution.lock().replay.input()) else {
+        return;
+    };
+    let view = definition.initial_view_of(cx.key(), &input, server.started_ms());
+    execution.lock().view = view.and_then(Result::ok);
+}
 
-    fn set_view(&mut self, view: Option<Payload>, cx: &mut Cx<Self>) {
-        if Features::of(cx).views {
-            self.extras.view = view;
-        } else {
-            self.warn(&Error::needs_version(4, "views").to_string(), cx);
-        }
+fn set(server: &mut Server, view: Option<Payload>, cx: &mut Cx<Server>) {
+    if Features::of(cx).views {
+        server.extras.view.0 = view;
+    } else {
+        server.checks.warn(&Error::needs_version(4, "views").to_string(), cx);
     }
 }
 
@@ -76,8 +87,8 @@ pub(super) fn with_indexes(mut kind: Kind<Server>, definition: &Definition) -> K
     for (name, function) in &definition.indexes {
         let function = Arc::clone(function);
         let system = definition.store.system().clone();
-        let values = move |run: &Server| match (&run.extras.view, run.status()) {
-            (Some(view), Some(status)) => function(view, &RunInfo::new(status, run.started_ms), &system),
+        let values = move |run: &Server| match (run.extras.view.get(), run.status()) {
+            (Some(view), Some(status)) => function(view, &RunInfo::new(status, run.started_ms()), &system),
             _ => Some(IndexValues::default()),
         };
         let checked = values.clone();
@@ -86,7 +97,7 @@ pub(super) fn with_indexes(mut kind: Kind<Server>, definition: &Definition) -> K
                 values(run).unwrap_or_default()
             })
             .index_with_revision(&[UNINDEXED_PREFIX, name].concat(), &definition.build, move |run| {
-                checked(run).is_none().then_some(run.started_ms)
+                checked(run).is_none().then_some(run.started_ms())
             });
     }
     kind

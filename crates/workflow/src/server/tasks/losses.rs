@@ -10,6 +10,8 @@ use genserver::{Cx, HandleCast, Outcome};
 use netkernel::host;
 use serde::{Deserialize, Serialize};
 
+use super::current;
+use super::outcomes;
 use super::reinstate;
 use crate::execution::handover::running_nodes;
 use crate::format::deaths::{Death, Machine, Process};
@@ -20,8 +22,10 @@ use crate::format::journal::Id;
 use crate::format::pending::State;
 use crate::format::task::{Offer, WorkerGone, WorkerSilent};
 use crate::format::ticket::Ticket;
-use crate::server::stopping::Stopping;
-use crate::server::turn::Turn;
+use crate::server::Turn;
+use crate::server::holds;
+use crate::server::stopping;
+use crate::server::stopping::StoppingAttempts;
 use crate::server::{Phase, Server, Until, definition};
 
 /// Why an attempt has no result.
@@ -64,6 +68,26 @@ impl Unreported {
         self.0.retain(|attempt| attempt.ticket != ticket);
     }
 
+    /// Whether no task may begin now, because a lost attempt is back and has yet to stop. That task may be its undo action.
+    ///
+    /// If the process of `claim` has a lost attempt, it is back too. It gets some time to say whether that still runs.
+    pub(super) fn awaits_returned_worker(
+        &mut self,
+        stopping: &StoppingAttempts,
+        claim: u64,
+        now_ms: u64,
+    ) -> bool {
+        let mut awaits = false;
+        for attempt in &mut self.0 {
+            if stopping.has_ticket(attempt.ticket) {
+                awaits |= attempt.back_ms.is_some();
+            } else if attempt.process == Process::of(claim) {
+                awaits |= attempt.back_ms.get_or_insert(now_ms).abs_diff(now_ms) < REPORTS_WITHIN_MS;
+            }
+        }
+        awaits
+    }
+
     fn contains(&self, ticket: u64) -> bool {
         self.0.iter().any(|attempt| attempt.ticket == ticket)
     }
@@ -75,130 +99,111 @@ impl Unreported {
     }
 }
 
-impl Turn<'_> {
-    fn lose_task(&mut self, id: &Id, loss: Loss) {
-        let definition = definition(self.cx);
-        let keeps_records = Features::of(self.cx).fleets;
-        let pending = self.pending(id);
-        let State::OnWorker { worker, claim } = pending.state() else {
-            return pending.set_state(State::Ready);
-        };
-        let worker = worker.to_owned();
-        let machine = Machine::of_worker(&worker);
-        let attempts = &mut pending.attempts;
-        let ticket = attempts.ticket.as_ref().expect("a task keeps its ticket while a worker has it").id;
-        let limits = attempts.limits();
-        let mut death = None;
-        match loss {
-            Loss::Returned => {}
-            Loss::Abandoned => {
-                host::reached("an attempt is abandoned");
+fn record_loss(turn: &mut Turn<'_>, id: &Id, loss: Loss) {
+    let definition = definition(turn.cx);
+    let keeps_records = Features::of(turn.cx).fleets;
+    let pending = turn.pending(id);
+    let State::OnWorker { worker, claim } = pending.state() else {
+        return pending.set_state(State::Ready);
+    };
+    let worker = worker.to_owned();
+    let machine = Machine::of_worker(&worker);
+    let attempts = &mut pending.attempts;
+    let ticket = attempts.ticket.as_ref().expect("a task keeps its ticket while a worker has it").id;
+    let limits = attempts.limits();
+    let mut death = None;
+    match loss {
+        Loss::Returned => {}
+        Loss::Abandoned => {
+            host::reached("an attempt is abandoned");
+            let record = attempts.record.get_or_insert_default();
+            remember(&mut record.lost_tickets, ticket);
+            remember(&mut record.failed_on, WorkerRef::new(claim, &worker));
+            attempts.deaths.add_hang(machine, limits.hold_after, &definition.build);
+            pending.last_error =
+                Some(format!("an attempt did not stop on the worker {worker:?}, and is abandoned"));
+        }
+        Loss::Silent { is_outage } => {
+            death = Some(Death {
+                process: Process::of(claim),
+                machine: Some(machine),
+                hold_after: limits.hold_after,
+                has_other_cause: is_outage,
+            });
+            if keeps_records {
                 let record = attempts.record.get_or_insert_default();
                 remember(&mut record.lost_tickets, ticket);
-                remember(&mut record.failed_on, WorkerRef::new(claim, &worker));
-                attempts.deaths.add_hang(machine, limits.hold_after, &definition.build);
-                pending.last_error =
-                    Some(format!("an attempt did not stop on the worker {worker:?}, and is abandoned"));
-            }
-            Loss::Silent { is_outage } => {
-                death = Some(Death {
-                    process: Process::of(claim),
-                    machine: Some(machine),
-                    hold_after: limits.hold_after,
-                    has_other_cause: is_outage,
+                record.silent = Some(SilentAttempt {
+                    ticket,
+                    worker: worker.clone(),
+                    claim,
+                    deaths: attempts.deaths.clone(),
                 });
-                if keeps_records {
-                    let record = attempts.record.get_or_insert_default();
-                    remember(&mut record.lost_tickets, ticket);
-                    record.silent = Some(SilentAttempt {
-                        ticket,
-                        worker: worker.clone(),
-                        claim,
-                        deaths: attempts.deaths.clone(),
-                    });
-                    self.run.extras.unreported.add(ticket, claim);
-                }
+                turn.run.extras.unreported.add(ticket, claim);
             }
         }
-        self.lose_attempt(id, "task", death);
-        if limits.is_at_most_once {
-            let failure =
-                format!("its only attempt was lost on the worker {worker:?}, and may have had its effect");
-            self.record_task(id, Err(Failure::permanent(failure)));
-        }
+    }
+    turn.lose_attempt(id, "task", death);
+    if limits.is_at_most_once {
+        let failure =
+            format!("its only attempt was lost on the worker {worker:?}, and may have had its effect");
+        outcomes::record_task(turn, id, Err(Failure::permanent(failure)));
     }
 }
 
-impl Server {
-    /// The function asks for another worker, unless the task is held back or runs at most once.
-    pub(super) async fn lose_task(&mut self, id: &Id, loss: Loss, cx: &mut Cx<Self>) {
-        let seen = self.journal.len();
-        self.change(cx, |mut turn| turn.lose_task(id, loss));
-        self.continue_after_task(seen, cx).await;
-    }
+/// The function asks for another worker, unless the task is held back or runs at most once.
+pub(super) async fn lose_task(server: &mut Server, id: &Id, loss: Loss, cx: &mut Cx<Server>) {
+    let seen = server.journal().len();
+    server.change(cx, |turn| record_loss(turn, id, loss));
+    outcomes::continue_after_task(server, seen, cx).await;
+}
 
-    /// A worker has shown that it runs this attempt. If that counts as lost, the run and its queue know it again.
-    pub(super) async fn recognise(&mut self, offer: &Offer, cx: &mut Cx<Self>) {
-        let ticket = offer.ticket.id;
-        if !self.extras.unreported.contains(ticket) || self.is_stopping(ticket) {
-            return;
-        }
-        let lost_after =
-            self.pending.get(&offer.operation).and_then(|pending| pending.attempts.limits().lost_after);
-        reinstate(granted(offer), &offer.operation, lost_after, cx);
-        self.take_back_loss(offer, cx).await;
-        if self.current(offer).is_none() {
-            host::reached("a lost attempt comes back, and must stop");
-            self.change(cx, |turn| {
-                turn.run.extras.unreported.set_back(ticket, Some(turn.now_ms));
-                turn.run.extras.stopping.push(Stopping::Task(granted(offer)));
-            });
-        }
+/// A worker has shown that it runs this attempt. If that counts as lost, the run and its queue know it again.
+pub(super) async fn recognise(server: &mut Server, offer: &Offer, cx: &mut Cx<Server>) {
+    let ticket = offer.ticket.id;
+    if !server.extras.unreported.contains(ticket) || server.extras.stopping.has_ticket(ticket) {
+        return;
     }
-
-    /// Makes a lost attempt the current one again, unless another has begun.
-    pub(super) async fn take_back_loss(&mut self, offer: &Offer, cx: &mut Cx<Self>) {
-        let silent = self.pending.get(&offer.operation).and_then(|pending| pending.attempts.silent());
-        if silent.is_none_or(|silent| silent.ticket != offer.ticket.id) {
-            return;
-        }
-        host::reached("a lost attempt comes back, and goes on");
-        let hold = self.hold(cx);
-        self.change(cx, |turn| {
-            let pending = turn.run.pending.get_mut(&offer.operation).expect("it was found above");
-            let SilentAttempt { ticket, worker, claim, deaths } =
-                pending.attempts.take_silent().expect("it was found above");
-            pending.set_state(State::OnWorker { worker: &worker, claim });
-            pending.attempts.ticket = Some(granted(offer));
-            pending.attempts.deaths = deaths;
-            pending.attempts.lost = pending.attempts.lost.saturating_sub(1);
-            if pending.failures == 0 {
-                pending.last_error = None;
-            }
-            turn.run.extras.unreported.remove(ticket);
+    let lost_after =
+        server.pending.get(&offer.operation).and_then(|pending| pending.attempts.limits().lost_after);
+    reinstate(granted(offer), &offer.operation, lost_after, cx);
+    take_back_loss(server, offer, cx).await;
+    if current(server, offer).is_none() {
+        host::reached("a lost attempt comes back, and must stop");
+        server.change(cx, |turn| {
+            turn.run.extras.unreported.set_back(ticket, Some(turn.now_ms));
+            turn.run.extras.stopping.add_task(granted(offer));
         });
-        if let (Some(reason), None) = (hold, self.hold(cx)) {
-            // The function may already have decided on that pause.
-            if matches!(self.phase, Phase::Active) {
-                self.pause(&reason, Until::OtherThan(definition(cx).process), cx);
-            }
-            self.retry(cx).await;
-        }
     }
+}
 
-    /// Whether no task may begin now, because a lost attempt is back and has yet to stop. That task may be its undo action.
-    ///
-    /// If the process of `claim` has a lost attempt, it is back too. It gets some time to say whether that still runs.
-    pub(super) fn awaits_returned_worker(&mut self, claim: u64, now_ms: u64) -> bool {
-        let mut awaits = false;
-        for attempt in &mut self.extras.unreported.0 {
-            if self.extras.stopping.iter().any(|stopping| stopping.has_ticket(attempt.ticket)) {
-                awaits |= attempt.back_ms.is_some();
-            } else if attempt.process == Process::of(claim) {
-                awaits |= attempt.back_ms.get_or_insert(now_ms).abs_diff(now_ms) < REPORTS_WITHIN_MS;
-            }
+/// Makes a lost attempt the current one again, unless another has begun.
+pub(super) async fn take_back_loss(server: &mut Server, offer: &Offer, cx: &mut Cx<Server>) {
+    let silent = server.pending.get(&offer.operation).and_then(|pending| pending.attempts.silent());
+    if silent.is_none_or(|silent| silent.ticket != offer.ticket.id) {
+        return;
+    }
+    host::reached("a lost attempt comes back, and goes on");
+    let hold = holds::reason(server, cx);
+    server.change(cx, |turn| {
+        let pending = turn.run.pending.get_mut(&offer.operation).expect("it was found above");
+        let SilentAttempt { ticket, worker, claim, deaths } =
+            pending.attempts.take_silent().expect("it was found above");
+        pending.set_state(State::OnWorker { worker: &worker, claim });
+        pending.attempts.ticket = Some(granted(offer));
+        pending.attempts.deaths = deaths;
+        pending.attempts.lost = pending.attempts.lost.saturating_sub(1);
+        if pending.failures == 0 {
+            pending.last_error = None;
         }
-        awaits
+        turn.run.extras.unreported.remove(ticket);
+    });
+    if let (Some(reason), None) = (hold, holds::reason(server, cx)) {
+        // The function may already have decided on that pause.
+        if matches!(server.phase(), Phase::Active) {
+            server.pause(&reason, Until::OtherThan(definition(cx).process), cx);
+        }
+        server.retry(cx).await;
     }
 }
 
@@ -215,10 +220,10 @@ impl HandleCast<WorkerGone> for Server {
             let deaths = &pending.attempts.deaths;
             let is_outage =
                 deaths.has_witnesses() && deaths.has_met_outage(&running_nodes(&definition(cx)).await);
-            self.lose_task(&id, Loss::Silent { is_outage }, cx).await;
-        } else if self.is_stopping(ticket) {
+            lose_task(self, &id, Loss::Silent { is_outage }, cx).await;
+        } else if self.extras.stopping.has_ticket(ticket) {
             self.extras.unreported.set_back(ticket, None);
-            self.task_has_stopped(ticket, cx).await;
+            stopping::task_has_stopped(self, ticket, cx).await;
         }
         Outcome::Continue
     }
@@ -232,7 +237,7 @@ impl HandleCast<WorkerSilent> for Server {
             .iter()
             .find(|(_, pending)| pending.attempts.has_ticket(ticket) && pending.worker().is_none());
         if let Some(id) = offered.map(|(name, pending)| pending.id(name)) {
-            self.lose_task(&id, Loss::Returned, cx).await;
+            lose_task(self, &id, Loss::Returned, cx).await;
         }
         Outcome::Continue
     }

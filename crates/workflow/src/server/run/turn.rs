@@ -1,34 +1,36 @@
 //! Changes to a run's journal and pending operations. The function sees each turn's changes at once, and acts on them after the commit.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use durable::DurableCx;
 use genserver::Cx;
 use tokio::sync::oneshot;
 
-use super::{Phase, Server, TIMER, Until, definition, now_ms};
 use crate::execution::Shared;
 use crate::format::failure::{Again, Failure};
 use crate::format::features::Features;
-use crate::format::journal::{Entry, Id, Progress, Sort, derived};
+use crate::format::journal::{Entry, Id, Progress, Sort};
 use crate::format::mark::{Mark, Note, is_default};
 use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::{Attempts, Pending, State};
 use crate::format::rewind::Resume;
-use crate::format::wire::Alarm;
 use crate::replay::End;
+use crate::server::calls;
+use crate::server::children;
+use crate::server::stopping;
+use crate::server::views;
+use crate::server::{Phase, Server, definition};
 
-pub(super) struct Turn<'a> {
-    pub(super) run: &'a mut Server,
-    pub(super) cx: &'a mut Cx<Server>,
+pub(in crate::server) struct Turn<'a> {
+    pub(in crate::server) run: &'a mut Server,
+    pub(in crate::server) cx: &'a mut Cx<Server>,
     /// `None` if the function is not in memory.
-    pub(super) shared: Option<&'a mut Shared>,
-    pub(super) now_ms: u64,
+    pub(in crate::server) shared: Option<&'a mut Shared>,
+    pub(in crate::server) now_ms: u64,
 }
 
 /// What becomes of the function after its reports are stored.
-enum Next {
+pub(super) enum Next {
     Stay,
     /// It takes a result now. Its end, or its request for the next permit, can share the turn.
     Follow(oneshot::Receiver<()>),
@@ -36,128 +38,17 @@ enum Next {
     End(End),
 }
 
-impl Server {
-    /// Holds the function's lock throughout, so that it sees all of a change or nothing.
-    pub(super) fn change<T>(&mut self, cx: &mut Cx<Self>, change: impl FnOnce(Turn<'_>) -> T) -> T {
-        let (execution, due_before) =
-            (self.running.as_ref().map(|running| running.execution.clone()), self.next_due_ms());
-        let tickets = self.tickets().cloned().collect();
-        let stopping_before = self.extras.stopping.len();
-        let mut shared = execution.as_ref().map(|execution| execution.lock());
-        shared.iter_mut().for_each(|shared| shared.begin_turn(cx.committed()));
-        let now_ms = now_ms(cx);
-        let result = change(Turn { run: self, cx, shared: shared.as_deref_mut(), now_ms });
-        self.pending.values_mut().for_each(|pending| pending.follow_clock(now_ms));
-        if self.next_due_ms() != due_before {
-            self.set_timer(cx);
-        }
-        self.release_missing(tickets, cx);
-        self.recall_from(stopping_before, cx);
-        self.drop_task_values();
-        self.write_spill(Features::of(cx));
-        if let Some((execution, shared)) = execution.as_ref().zip(shared.as_deref_mut()) {
-            self.dismiss_predecessors(shared, cx);
-            shared.replay.end_turn(&self.pending, self.is_cancelled);
-            shared.replay.has_stopping_attempts = !self.extras.stopping.is_empty();
-            shared.stored_label = self.label.clone().map(|(label, _)| label);
-            shared.stored_view.clone_from(&self.extras.view);
-            execution.polls.notify();
-        }
-        result
-    }
-
-    /// A delay and not a time of day, so that it does not wait for a clock that was set back.
-    pub(super) fn set_timer(&self, cx: &mut Cx<Self>) {
-        let Some(due_ms) = self.next_due_ms() else { return cx.cancel_reminder(TIMER) };
-        let delay = Duration::from_millis(due_ms.saturating_sub(now_ms(cx)));
-        cx.remind(TIMER, delay, Alarm::Due(due_ms));
-    }
-
-    fn next_due_ms(&self) -> Option<u64> {
-        self.pending.values().filter_map(|pending| pending.due_ms).min()
-    }
-
-    /// Stores what the function has reported, and then lets it wait or end.
-    pub(super) async fn flush(&mut self, cx: &mut Cx<Self>) {
-        if !self.extras.stale_progress.is_empty() {
-            return self.discard_more_progress(cx).await;
-        }
-        // After a loss the result commits alone, because what follows it may have failed the turn or ended the process.
-        let may_follow = self.losses == 0;
-        let mut next = self.change(cx, |mut turn| turn.flush(may_follow));
-        if let Next::Follow(at_rest) = next {
-            let execution = self.running.as_ref().expect("the function has reported").execution.clone();
-            if !execution.close_turn(at_rest).await {
-                return;
-            }
-            next = self.change(cx, |mut turn| turn.flush(false));
-        }
-        match next {
-            Next::Stay => {}
-            Next::Follow(_) => unreachable!("a turn follows its function once"),
-            Next::Wait(phase) => self.leave(phase, cx),
-            // The end of the last one wakes the run, and its replay comes to the same end.
-            Next::End(End::Returned(_) | End::Restarted(_)) if self.cancel_running(cx) => {
-                self.leave(Phase::Waiting(BTreeMap::new()), cx);
-            }
-            Next::End(End::Returned(outcome)) => self.end(outcome, cx),
-            Next::End(End::Paused(reason)) => {
-                self.pause(&reason, Until::OtherThan(definition(cx).process), cx);
-            }
-            Next::End(End::Restarted(input)) => self.restart(input, cx).await,
-        }
-    }
-
-    /// The function has ended. Returns whether the run must wait for a child or an attempt.
-    fn cancel_running(&mut self, cx: &mut Cx<Self>) -> bool {
-        let awaits_attempt = self.stop_attempts(cx);
-        self.cancel_children(cx) || awaits_attempt
-    }
-
-    async fn restart(&mut self, input: Payload, cx: &mut Cx<Self>) {
-        let old = self.running.as_ref().expect("the function has asked for it").execution.clone();
-        let has_seen_cancellation = old.lock().replay.seen_cancellation().is_some();
-        if has_seen_cancellation && self.policy().cancellation_stays {
-            // Every operation of every further journal would fail.
-            return self.end(Err(Failure::cancelled()), cx);
-        }
-        let first = if self.restarts.is_none() { self.first_input().await } else { None };
-        let first_bytes = first.as_ref().map_or(0, Payload::len);
-        let (count, kept) = self.restarts.get_or_insert_default();
-        (*count, self.losses) = (*count + 1, 0);
-        if let Some(first) = first {
-            kept.push(first);
-        }
-        self.change(cx, |mut turn| turn.abandon_unless(|_| false));
-        self.stop_function(cx);
-        self.probe_children(cx).await;
-        let input = Entry::input(input, &definition(cx).build, now_ms(cx));
-        let journal = old.lock().replay.history().restart(input, first_bytes);
-        self.is_cancelled &= !has_seen_cancellation;
-        // No operation has the empty name.
-        self.begin(journal, derived(self.nonce, "", 0), cx);
-    }
-
-    /// The input that the run was started with.
-    pub(super) async fn first_input(&mut self) -> Option<Payload> {
-        match &self.restarts {
-            Some((_, kept)) => kept.get(kept.numbers().start).await,
-            None => self.journal.get(self.journal.numbers().start).await?.result.ok(),
-        }
-    }
-}
-
 impl Turn<'_> {
-    fn flush(&mut self, may_follow: bool) -> Next {
+    pub(super) fn flush(&mut self, may_follow: bool) -> Next {
         let bytes = self.store_batch();
         self.store_verdict();
-        self.store_view();
-        let (Some(shared), Some(running)) = (self.shared.as_deref_mut(), &self.run.running) else {
+        views::store(self);
+        let (Some(shared), Some(execution)) = (self.shared.as_deref_mut(), self.run.execution()) else {
             return Next::Stay;
         };
         shared.is_flushing = false;
         if bytes >= BATCH_BYTES {
-            running.execution.flush(shared);
+            execution.flush(shared);
             return Next::Stay;
         }
         let replay = &shared.replay;
@@ -188,10 +79,7 @@ impl Turn<'_> {
         }
         let signals = replay.waiting().filter(|id| id.sort == Sort::Wait);
         let phase = Phase::Waiting(signals.map(|id| (id.name.clone(), storable(id, self.cx))).collect());
-        self.run.checks.waits.retain(|name, wait| {
-            (wait.sort == Sort::Wait || wait.mark.outlasts_deploys())
-                && !replay.history().is_reached(name, wait.nth)
-        });
+        self.run.checks.forget_reached_waits(replay.history());
         self.forget_unreached();
         // A step that ends its process may wait for a permit before each attempt.
         if self.run.pending.values().all(|pending| pending.attempts.lost == 0) {
@@ -202,7 +90,7 @@ impl Turn<'_> {
 
     /// The function leaves memory. A deploy has removed the steps that are ready, or put a wait before them.
     fn forget_unreached(&mut self) {
-        self.stop_threads();
+        stopping::stop_threads(self);
         // They may only wait for that attempt.
         let are_unreached = self.run.extras.stopping.is_empty();
         let history = self.shared.as_ref().expect("the function is in memory").replay.history();
@@ -231,29 +119,20 @@ impl Turn<'_> {
         let Some(Shared { replay, .. }) = self.shared.as_deref_mut() else { return };
         if let Some(warning) = replay.take_warning() {
             definition(self.cx).report(self.cx.key(), &warning);
-            self.run.warn(&warning, self.cx);
+            self.run.checks.warn(&warning, self.cx);
         }
-        if let Some(place) = replay.reconcile().filter(|_| Features::of(self.cx).replay_checks) {
-            self.run.checks.reconciled = Some(place);
-        }
-        let (checks, (diverged, concern, awaits_choices)) = (&mut self.run.checks, replay.verdict());
-        if Features::of(self.cx).replay_checks {
-            checks.diverged = diverged.cloned();
-            checks.is_acceptable = concern.is_some();
-            checks.concern = concern.filter(|_| Features::of(self.cx).concerns).cloned();
-            checks.awaits_choices = awaits_choices;
-        }
+        self.run.checks.store_verdict(replay, Features::of(self.cx));
     }
 
     /// Those of the run's last resume.
-    pub(super) fn choices(&self) -> Option<Resume> {
+    pub(in crate::server) fn choices(&self) -> Option<Resume> {
         self.shared.as_ref()?.replay.history().last_resume().map(|(_, choices)| choices.clone())
     }
 
     /// What is stored about an operation. It replaces an earlier one of its name.
-    pub(super) fn pending(&mut self, id: &Id) -> &mut Pending {
-        if !self.run.pending.get(&id.name).is_some_and(|pending| pending.is(id)) {
-            self.stop_attempt(&id.name);
+    pub(in crate::server) fn pending(&mut self, id: &Id) -> &mut Pending {
+        if self.run.pending.of(id).is_none() {
+            stopping::stop_attempt(self, &id.name);
             let mut pending = storable(id, self.cx);
             pending.is_inserted = self.is_inserted(id) && Features::of(self.cx).marks;
             self.run.pending.insert(id.name.clone(), pending);
@@ -265,20 +144,20 @@ impl Turn<'_> {
         self.shared.as_ref().is_some_and(|shared| shared.replay.is_inserted(id))
     }
 
-    pub(super) fn close(&mut self, id: &Id, has_succeeded: bool) -> Option<Pending> {
-        self.run.pending.get(&id.name).filter(|pending| pending.is(id))?;
-        self.stop_attempt(&id.name);
+    pub(in crate::server) fn close(&mut self, id: &Id, has_succeeded: bool) -> Option<Pending> {
+        self.run.pending.of(id)?;
+        stopping::stop_attempt(self, &id.name);
         let pending = self.run.pending.remove(&id.name)?;
         if pending.has_progress && !pending.attempts.is_discarded && !has_succeeded {
-            self.run.emit(Progress::Restarted(id.name.clone()));
+            self.run.progress.emit(Progress::Restarted(id.name.clone()));
         }
         if pending.has_progress {
-            self.run.emit(Progress::Ended(id.name.clone()));
+            self.run.progress.emit(Progress::Ended(id.name.clone()));
         }
         Some(pending)
     }
 
-    pub(super) fn record(&mut self, id: &Id, result: Recorded) {
+    pub(in crate::server) fn record(&mut self, id: &Id, result: Recorded) {
         let Pending {
             nth,
             sort,
@@ -332,12 +211,13 @@ impl Turn<'_> {
 
     pub(super) fn append(&mut self, entry: Entry) {
         self.shared.iter_mut().for_each(|shared| shared.replay.push(entry.clone()));
-        self.run.store_entry(entry);
+        self.run.extras.large.store_entry(&mut self.run.journal, entry);
     }
 
     /// The function is at rest, so the operation cannot complete in another way.
     fn cancel(&mut self, id: &Id) {
-        let ends_itself = self.is_sent(id) || (self.cancel_child(id) && id.policy.children_end_first);
+        let ends_itself =
+            self.run.pending.is_sent(id) || (children::cancel(self, id) && id.policy.children_end_first);
         if !ends_itself {
             self.record(id, Err(Failure::cancelled()));
         }
@@ -383,9 +263,8 @@ impl Turn<'_> {
 
     /// The operations that it keeps give up their permits.
     pub(super) fn abandon_unless(&mut self, is_kept: impl Fn(&Pending) -> bool) {
-        self.run.withdraw_calls(self.cx);
-        let abandoned = self.run.pending.iter().filter(|(_, pending)| !is_kept(pending));
-        for id in Vec::from_iter(abandoned.map(|(name, pending)| pending.id(name))) {
+        calls::withdraw_all(&self.run.pending, self.cx);
+        for id in self.run.pending.ids_where(|pending| !is_kept(pending)) {
             self.close(&id, false);
         }
         self.run.pending.values_mut().for_each(|pending| pending.attempts.ticket = None);

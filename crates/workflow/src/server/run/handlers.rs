@@ -3,13 +3,10 @@
 use durable::{Answered, Conclusion, DurableCx};
 use genserver::{Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, ReplyTo, Routes};
 
-use super::resumes::ResumeReply;
-use super::signals::Sender;
-use super::stopping::CHECK_PAUSE_MAX;
-use super::{Dismiss, Flush, Phase, Server, TIMER, Until, definition, now_ms};
+use super::arrivals::Sender;
+use super::waiters::Dismiss;
 use crate::format::command::Apply;
 use crate::format::error::Error;
-use crate::format::features::Features;
 use crate::format::links::Link;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::rewind::{Resume, Resumed};
@@ -21,6 +18,14 @@ use crate::format::wire::{
     Probe, Probed, ResumeInDetail, ReviewHolds, RunEnded, Signal, Start,
 };
 use crate::queue::Grant;
+use crate::server::calls;
+use crate::server::children;
+use crate::server::holds;
+use crate::server::permits;
+use crate::server::resumes::{self, ResumeReply};
+use crate::server::schedule::{self, overlap};
+use crate::server::stopping::{self, CHECK_PAUSE_MAX};
+use crate::server::{Flush, Phase, Server, TIMER, Until, definition, now_ms};
 
 impl GenServer for Server {
     async fn init(&mut self, _: &mut Cx<Self>) -> Result<(), InitError> {
@@ -45,26 +50,6 @@ impl GenServer for Server {
             .cast::<Probed>()
             .cast::<Grant>()
             .cast::<Answered>();
-    }
-}
-
-impl Server {
-    /// Returns the reply, and whether the key is deleted.
-    pub(super) async fn handle_control(
-        &mut self,
-        control: Control,
-        cx: &mut Cx<Self>,
-    ) -> (Result<bool, Error>, Outcome) {
-        match control {
-            Control::Delete if !Features::of(cx).deletion => {
-                (Err(Error::needs_version(3, "deletions")), Outcome::Continue)
-            }
-            Control::Delete => {
-                let exists = self.status().is_some() || !self.journal.is_empty();
-                (Ok(exists), self.delete(cx).await)
-            }
-            control => (self.control(control, cx).await, Outcome::Continue),
-        }
     }
 }
 
@@ -185,7 +170,7 @@ impl HandleCall<Resume> for Server {
         reply: ReplyTo<Result<Resumed, Error>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
-        self.resume_or_hold(choices, ResumeReply::Plain(reply), cx).await
+        resumes::resume_or_hold(self, choices, ResumeReply::Plain(reply), cx).await
     }
 }
 
@@ -197,23 +182,23 @@ impl HandleCall<ResumeInDetail> for Server {
         cx: &mut Cx<Self>,
     ) -> Outcome {
         if is_from_parent {
-            let plan = self.resume_as_child(&choices.dry_run(), cx).await;
+            let plan = resumes::resume_as_child(self, &choices.dry_run(), cx).await;
             return reply.send(plan.and_then(|resumed| resumed.to_payload()));
         }
-        self.resume_or_hold(choices, ResumeReply::Detailed(reply), cx).await
+        resumes::resume_or_hold(self, choices, ResumeReply::Detailed(reply), cx).await
     }
 }
 
 impl HandleCast<Grant> for Server {
     async fn cast(&mut self, grant: Grant, cx: &mut Cx<Self>) -> Outcome {
-        self.grant(grant, cx).await;
+        permits::grant(self, grant, cx).await;
         Outcome::Continue
     }
 }
 
 impl HandleCast<Answered> for Server {
     async fn cast(&mut self, answer: Answered, cx: &mut Cx<Self>) -> Outcome {
-        if self.change(cx, |mut turn| turn.store_answer(&answer)) {
+        if self.change(cx, |turn| calls::store_answer(turn, &answer)) {
             self.wake(self.journal.len(), cx).await;
         }
         Outcome::Continue
@@ -222,8 +207,8 @@ impl HandleCast<Answered> for Server {
 
 impl HandleCast<RunEnded> for Server {
     async fn cast(&mut self, ended: RunEnded, cx: &mut Cx<Self>) -> Outcome {
-        self.run_ended(ended, cx).await;
-        self.finish_removal()
+        overlap::run_ended(self, ended, cx).await;
+        overlap::finish_removal(self)
     }
 }
 
@@ -234,7 +219,7 @@ impl HandleCall<Describe> for Server {
         reply: ReplyTo<Result<Payload, Error>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
-        reply.send(self.describe_with(definition(cx).signals.keys().cloned().collect()))
+        reply.send(self.describe(definition(cx).signals.keys().cloned().collect()))
     }
 }
 
@@ -257,13 +242,13 @@ impl HandleCall<Conclusion> for Server {
         cx: &mut Cx<Self>,
     ) -> Outcome {
         // A rejection changes nothing, so the function stays in memory.
-        let awaited = match &self.running {
-            Some(running) => running.execution.conclude(&conclusion).await,
+        let awaited = match self.execution() {
+            Some(execution) => execution.conclude(&conclusion).await,
             None => None,
         };
         reply.send(match awaited {
             Some((id, Ok(replies))) => {
-                self.change(cx, |mut turn| turn.conclude(&id, replies));
+                self.change(cx, |turn| turn.conclude(&id, replies));
                 Ok(())
             }
             Some((_, Err(error))) => Err(format!("its replies cannot be recorded: {error}")),
@@ -274,14 +259,14 @@ impl HandleCall<Conclusion> for Server {
 
 impl HandleCast<ChildEnded> for Server {
     async fn cast(&mut self, ended: ChildEnded, cx: &mut Cx<Self>) -> Outcome {
-        self.child_ended(ended, cx).await;
+        children::ended(self, ended, cx).await;
         Outcome::Continue
     }
 }
 
 impl HandleCast<ChildRefused> for Server {
     async fn cast(&mut self, refused: ChildRefused, cx: &mut Cx<Self>) -> Outcome {
-        self.child_refused(refused, cx).await;
+        resumes::child_refused(self, refused, cx).await;
         Outcome::Continue
     }
 }
@@ -291,24 +276,25 @@ impl HandleCast<Alarm> for Server {
         match (alarm, &self.phase) {
             (Alarm::Due(until_ms), _) => {
                 let seen = self.journal.len();
-                self.change(cx, |mut turn| turn.fire(until_ms));
+                self.change(cx, |turn| turn.fire(until_ms));
                 self.set_timer(cx);
                 self.wake(seen, cx).await;
             }
             (Alarm::Lost, Phase::Active) => self.recover(cx).await,
             (Alarm::Paused, Phase::Paused { reason, until }) => match until {
                 Until::OtherThan(process)
-                    if *process == definition(cx).process || self.hold(cx).as_ref() == Some(reason) =>
+                    if *process == definition(cx).process
+                        || holds::reason(self, cx).as_ref() == Some(reason) =>
                 {
                     return Outcome::fail(reason);
                 }
                 Until::Time(until_ms) if now_ms(cx) < *until_ms => return Outcome::fail(reason),
                 _ => drop(self.retry(cx).await),
             },
-            (Alarm::Tick, Phase::Scheduled(_)) => self.tick(cx).await,
+            (Alarm::Tick, Phase::Scheduled(_)) => schedule::tick(self, cx).await,
             (Alarm::Deleting, _) => return self.delete(cx).await,
-            (Alarm::Stopping, _) => self.check_threads(cx).await,
-            (Alarm::Expired, Phase::Ended { .. }) if self.keeps_permit_of_thread() => {
+            (Alarm::Stopping, _) => stopping::check_threads(self, cx).await,
+            (Alarm::Expired, Phase::Ended { .. }) if self.extras.stopping.keeps_permit_of_thread() => {
                 cx.remind(TIMER, CHECK_PAUSE_MAX, Alarm::Expired);
             }
             (Alarm::Expired, Phase::Absent) => return self.expire_early_signals(cx).await,

@@ -1,28 +1,51 @@
-//! A run that restarts for ever forgets the children that no longer exist. It must keep the others, to delete them with itself.
+//! The children that a run deletes with itself.
 //!
-//! Their retention is not its own, so it asks them, the oldest first. A probe follows the message that has started the child.
+//! A run that restarts for ever must forget those that no longer exist. Their retention is not its own, so it asks them, the oldest first.
+//! A probe follows the message that has started the child.
 //! So a child that is absent then has expired, or was deleted.
 
-use durable::DurableCx;
+use durable::{DurableCx, Log};
 use genserver::{Cx, HandleCast, Outcome};
+use serde::{Deserialize, Serialize};
 
 use super::{Server, own_key, run_at};
 use crate::format::features::Features;
 use crate::format::summary::Status;
 use crate::format::wire::{Probe, Probed};
 
-impl Server {
-    /// The run has restarted.
-    pub(super) async fn probe_children(&mut self, cx: &mut Cx<Self>) {
-        let is_due =
-            self.restarts.as_ref().is_some_and(|(count, _)| count.is_multiple_of(RESTARTS_PER_ROUND));
-        if is_due && Features::of(cx).child_probes {
-            self.probe_oldest_child(SKIPS_MAX, cx).await;
+/// Those that it has started, also before a restart, and that may still exist. Each is `kind/key`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct ChildList(Option<Log<String>>);
+
+impl ChildList {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    pub(super) fn add(&mut self, child: String) {
+        let children = self.0.get_or_insert_default();
+        children.push(child);
+        children.keep_last(CHILDREN_MAX);
+    }
+
+    /// Removes some children, and returns them. `None` if there are no more.
+    pub(super) async fn take_page(&mut self) -> Option<Vec<String>> {
+        let children = self.0.as_mut().filter(|children| !children.is_empty())?;
+        let page = children.range(..).take(PAGE_ROWS).await;
+        children.drop_before(children.numbers().start + page.len() as u64);
+        Some(page.into_iter().map(|(_, child)| child).collect())
+    }
+
+    /// The run has restarted for the `restarts`th time.
+    pub(super) async fn probe(&mut self, restarts: u64, cx: &mut Cx<Server>) {
+        if restarts.is_multiple_of(RESTARTS_PER_ROUND) && Features::of(cx).child_probes {
+            self.probe_oldest(SKIPS_MAX, cx).await;
         }
     }
 
-    async fn probe_oldest_child(&mut self, skips: u32, cx: &mut Cx<Self>) {
-        let Some(children) = &mut self.extras.children else { return };
+    async fn probe_oldest(&mut self, skips: u32, cx: &mut Cx<Server>) {
+        let Some(children) = &mut self.0 else { return };
         let kinds = cx.kinds();
         for skips_left in (0..=skips).rev() {
             let number = children.numbers().start;
@@ -38,9 +61,9 @@ impl Server {
         }
     }
 
-    async fn child_probed(&mut self, Probed { probe, status }: Probed, cx: &mut Cx<Self>) {
+    async fn probed(&mut self, Probed { probe, status }: Probed, cx: &mut Cx<Server>) {
         let Probe { child, number, skips_left, .. } = probe;
-        let Some(children) = &mut self.extras.children else { return };
+        let Some(children) = &mut self.0 else { return };
         // Another round may have been faster, or the key has a new run.
         if children.numbers().start != number || children.get(number).await.as_ref() != Some(&child) {
             return;
@@ -57,7 +80,7 @@ impl Server {
         };
         children.drop_before(number + 1);
         if let Some(skips) = skips {
-            self.probe_oldest_child(skips, cx).await;
+            self.probe_oldest(skips, cx).await;
         }
     }
 }
@@ -73,11 +96,14 @@ impl HandleCast<Probe> for Server {
 
 impl HandleCast<Probed> for Server {
     async fn cast(&mut self, probed: Probed, cx: &mut Cx<Self>) -> Outcome {
-        self.child_probed(probed, cx).await;
+        self.extras.children.probed(probed, cx).await;
         Outcome::Continue
     }
 }
 
+/// Older ones are left to their retention when the run is deleted.
+const CHILDREN_MAX: u64 = 1_000_000;
+const PAGE_ROWS: usize = 64;
 /// A round that finds nothing costs two messages.
 const RESTARTS_PER_ROUND: u64 = 8;
 /// Otherwise a round would never end while all children run.

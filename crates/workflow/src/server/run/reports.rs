@@ -6,7 +6,6 @@ use durable::DurableCx;
 use netkernel::host;
 
 use super::turn::{BATCH_BYTES, Turn};
-use super::{definition, permits, typed};
 use crate::execution::report::Report;
 use crate::execution::retry::Retry;
 use crate::execution::scope::metric_name;
@@ -19,6 +18,12 @@ use crate::format::payload::{BYTES_MAX, Payload};
 use crate::format::pending::{Pending, Runner, State};
 use crate::format::ticket::Place;
 use crate::replay::{End, Withdrawal};
+use crate::server::calls;
+use crate::server::children;
+use crate::server::holds;
+use crate::server::stopping;
+use crate::server::tasks;
+use crate::server::{UPGRADE_PAUSE, definition, permits, typed};
 
 impl Turn<'_> {
     /// Stores notes before reports, which may follow from them. Returns about how many bytes that takes.
@@ -82,7 +87,7 @@ impl Turn<'_> {
                 let _unless_the_step_was_dropped = turn.send(self.cx.committed());
             }
             Report::Excused => self.pending(id).attempts.deaths.excuse_attempt(),
-            Report::Task(request) => self.request_worker(id, *request),
+            Report::Task(request) => tasks::request_worker(self, id, *request),
             Report::Continued => {}
             Report::Want(place) => self.want(id, place),
             Report::Overdue(ticket) => {
@@ -90,7 +95,7 @@ impl Turn<'_> {
                     pending.attempts.ticket.take_if(|held| held.id == ticket);
                 }
             }
-            Report::Call(call) => self.send_call(id, call),
+            Report::Call(call) => calls::send(self, id, call),
             Report::Crowded => self.postpone(id, CROWDED_DELAY),
             Report::Start(run, _) | Report::Signal(run, _) if !self.cx.has_room_for(&run) => {
                 host::reached("a message of a run waits for room");
@@ -99,7 +104,7 @@ impl Turn<'_> {
             }
             Report::SleepFor(duration) => self.pending(id).delay(duration, now_ms),
             Report::SleepUntil(due_ms) => self.pending(id).set_state(State::SleepingUntil { due_ms }),
-            Report::Start(run, start) => self.start(id, &typed(&run, self.cx), start),
+            Report::Start(run, start) => children::start(self, id, &typed(&run, self.cx), start),
             Report::Signal(run, signal) => {
                 self.cx.send_unlimited(&typed(&run, self.cx), signal);
                 self.record(id, Ok(Payload::unit()));
@@ -111,10 +116,10 @@ impl Turn<'_> {
             Report::Announced => {
                 self.pending(id).mark = id.mark.clone();
                 // Each turn would write the copy of its input that a termination has left in the state.
-                self.run.checks.waits.retain(|name, abandoned| *name != id.name || !abandoned.is(id));
+                self.run.checks.forget_wait(id);
             }
-            Report::Withdrawn(Withdrawal::Cancel) if self.cancel_child(id) => {}
-            Report::Withdrawn(_) if self.is_sent(id) => self.withdraw_call(id),
+            Report::Withdrawn(Withdrawal::Cancel) if children::cancel(self, id) => {}
+            Report::Withdrawn(_) if self.run.pending.is_sent(id) => calls::withdraw_dropped(self, id),
             // Without a result it would begin again after its undo action.
             Report::Withdrawn(Withdrawal::Cancel) if self.is_kept_step(id) => {
                 self.record(id, Err(Failure::new("it was stopped, because its saga has failed")));
@@ -138,12 +143,12 @@ impl Turn<'_> {
                 pending.attempts.runner = None;
             }
             _ if report.is_interim() || matches!(report, Report::Announced) => {}
-            _ => self.stop_attempt(&id.name),
+            _ => stopping::stop_attempt(self, &id.name),
         }
     }
 
     /// `is_named`: the failure has named the delay.
-    pub(super) fn fail_attempt(&mut self, id: &Id, error: &str, delay: Duration, is_named: bool) {
+    pub(in crate::server) fn fail_attempt(&mut self, id: &Id, error: &str, delay: Duration, is_named: bool) {
         let now_ms = self.now_ms;
         let delays = u32::from(is_named && Features::of(self.cx).attempt_counts);
         let pending = self.discard_attempt(id);
@@ -154,7 +159,7 @@ impl Turn<'_> {
     }
 
     /// `series` is its name in metrics.
-    pub(super) fn lose_attempt(&mut self, id: &Id, series: &'static str, died: Option<Death>) {
+    pub(in crate::server) fn lose_attempt(&mut self, id: &Id, series: &'static str, died: Option<Death>) {
         if let Some(death) = died
             && Features::of(self.cx).deaths
         {
@@ -164,6 +169,20 @@ impl Turn<'_> {
         attempts.lost = attempts.lost.saturating_add(1);
         definition(self.cx).statistics.series(series).end(None, Some("lost"));
         definition(self.cx).statistics.attempts().record(series, &metric_name(&id.name), None, Some("lost"));
+    }
+
+    fn count_death(&mut self, id: &Id, death: Death) {
+        let death = Death { machine: death.machine.filter(|_| Features::of(self.cx).fleets), ..death };
+        let definition = definition(self.cx);
+        let now_ms = self.now_ms;
+        // The timed pause for many losses would forget the attempts, and so their deaths.
+        self.run.losses = self.run.losses.min(1);
+        let pending = self.pending(id);
+        pending.attempts.deaths.add(death, &definition.build, now_ms);
+        if let Some(notice) = pending.attempts.deaths.notice(death.hold_after) {
+            pending.last_error = Some(notice);
+        }
+        holds::review(pending.attempts.deaths.take_explained(), self.cx);
     }
 
     /// For half as long as it has waited already.
@@ -199,14 +218,14 @@ impl Turn<'_> {
             pending.attempts.is_discarded = value.is_none();
         }
         let name = id.name.clone();
-        self.run.emit(match value {
+        self.run.progress.emit(match value {
             Some(value) => Progress::Value(name, value),
             None => Progress::Restarted(name),
         });
     }
 
     /// An attempt has ended without a result. One that may come back keeps its values until another begins.
-    pub(super) fn discard_attempt(&mut self, id: &Id) -> &mut Pending {
+    pub(in crate::server) fn discard_attempt(&mut self, id: &Id) -> &mut Pending {
         let pending = self.pending(id);
         pending.attempts.deaths.end_attempt();
         pending.attempts.ticket = None;
@@ -218,10 +237,10 @@ impl Turn<'_> {
     }
 
     /// Notifies the followers that an operation's values so far do not count. Below version 3 of the store only its next attempt does.
-    pub(super) fn discard_values(&mut self, id: &Id) {
+    pub(in crate::server) fn discard_values(&mut self, id: &Id) {
         let pending = self.pending(id);
         if pending.has_progress && !pending.attempts.is_discarded && Features::of(self.cx).attempt_counts {
-            self.run.emit(Progress::Restarted(id.name.clone()));
+            self.run.progress.emit(Progress::Restarted(id.name.clone()));
             self.pending(id).attempts.is_discarded = true;
         }
     }
@@ -230,5 +249,4 @@ impl Turn<'_> {
 const CROWDED_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
 const NO_ROOM_DELAY: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
 const NO_ROOM: &str = "it waits for room: the other run's inbox is full, or its shard does not keep up";
-pub(super) const UPGRADE_PAUSE: Duration = Duration::from_secs(10);
 const ERROR_BYTES_MAX: usize = 256;
