@@ -13,6 +13,12 @@ struct Ban {
 
 const BANS: &[Ban] = &[
     Ban {
+        files: |file| file.path.starts_with("crates/workflow/src/"),
+        words: &["== Sort::", "!= Sort::", "sort, Sort::"],
+        comments: false,
+        why: "the compiler would not show this to the author of a new sort: use a method of `format/sort.rs`",
+    },
+    Ban {
         files: |file| file.is_under("proto"),
         words: &[
             "tokio",

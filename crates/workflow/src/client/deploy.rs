@@ -16,7 +16,7 @@ use crate::execution::definition::Definition;
 use crate::execution::{Execution, check};
 use crate::format::error::Error;
 use crate::format::features::Features;
-use crate::format::journal::{Entry, Sort};
+use crate::format::journal::Entry;
 use crate::format::pending::Pending;
 use crate::format::summary::{Status, Summary};
 use crate::format::wire::KIND_PREFIX;
@@ -189,7 +189,7 @@ impl Workflows<Value, Value> {
 }
 
 fn impact(definition: &Arc<Definition>, key: &str, summary: &Summary, entries: Vec<Entry>) -> Option<Impact> {
-    let is_wait = |(_, pending): &(String, Pending)| pending.sort == Sort::Wait;
+    let is_wait = |(_, pending): &(String, Pending)| pending.sort.awaits_signal();
     let (waits, pending) =
         summary.earlier_waits.clone().into_iter().chain(summary.pending.clone()).partition(is_wait);
     let build = definition.build.clone();

@@ -7,7 +7,7 @@ use netkernel::host;
 
 use super::Run;
 use crate::execution::definition::Definition;
-use crate::format::journal::{Sort, since_1970_ms};
+use crate::format::journal::since_1970_ms;
 use crate::format::pending::Pending;
 use crate::format::summary::{Status, Summary};
 use crate::format::task::TASK_PREFIX;
@@ -80,7 +80,7 @@ fn obstacle(name: &str, pending: &Pending) -> String {
             format!("the task `{name}`: mock it, or add a worker")
         }
         Some(queue) => format!("a permit of the queue `{queue}` for `{name}`"),
-        None if pending.sort == Sort::Wait => format!("the signal `{name}`"),
+        None if pending.sort.awaits_signal() => format!("the signal `{name}`"),
         None => format!("`{name}`"),
     }
 }

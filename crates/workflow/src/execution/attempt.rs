@@ -28,7 +28,7 @@ use crate::execution::step::Step;
 use crate::execution::trials::Seat;
 use crate::format::deaths::{Death, Deaths, Machine, Process};
 use crate::format::failure::{Again, Failure};
-use crate::format::journal::{Id, Sort};
+use crate::format::journal::Id;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::{Pending, State, Thread, lost_call_reason};
 use crate::replay::{Begin, End, Venue};
@@ -87,9 +87,10 @@ async fn attempt_until_done(
     let act = |id: &Id, pending: Pending| {
         let id = id.clone();
         async move {
-            let attempted = match id.sort {
-                Sort::Step => attempts.of_step(&id, &pending).await,
-                _ => attempts.of_transaction(&id, &pending).await,
+            let attempted = if id.sort.runs_work() {
+                attempts.of_step(&id, &pending).await
+            } else {
+                attempts.of_transaction(&id, &pending).await
             };
             match attempted {
                 Ok(Ok(value)) => Report::Done(Ok(value)),
@@ -288,7 +289,7 @@ impl Attempts<'_, '_> {
         let work = &mut *self.work.lock().await;
         let name = step.id().name.clone();
         let activity = Arc::clone(step.activity());
-        let series = if step.id().sort == Sort::Step { "step" } else { "transaction" };
+        let series = if step.id().sort.runs_work() { "step" } else { "transaction" };
         let timer = definition.statistics.series(series).start();
         let began = Instant::now();
         let log = LogSpan::step(&definition.name, &self.execution.key, &name, step.attempt());

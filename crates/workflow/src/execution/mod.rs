@@ -41,7 +41,7 @@ use crate::execution::report::Report;
 use crate::execution::retry::Retry;
 use crate::execution::scope::Scope;
 use crate::format::error::Error;
-use crate::format::journal::{Id, Nonce, Sort};
+use crate::format::journal::{Id, Nonce};
 use crate::format::payload::Payload;
 use crate::format::pending::Pending;
 use crate::replay::{End, Replay};
@@ -156,7 +156,7 @@ impl Shared {
             return false;
         };
         // A saga undoes a message only if it was recorded by now, so it must not be sent later.
-        if id.sort == Sort::Send {
+        if id.sort.sends_message() {
             self.reports.retain(|(reporter, _)| (&reporter.name, reporter.nth) != (&id.name, id.nth));
         }
         self.reports.push_back((id, Report::Withdrawn(withdrawal)));

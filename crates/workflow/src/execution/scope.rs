@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use crate::format::journal::Sort;
 use crate::format::mark::Uses;
 use crate::format::path::Prefix;
 use crate::replay::Begin;
@@ -22,7 +21,7 @@ pub(crate) struct Scope {
 impl Scope {
     pub(crate) fn apply(&self, begin: &mut Begin) {
         // A signal's name is the sender's.
-        if begin.sort != Sort::Wait {
+        if !begin.sort.awaits_signal() {
             begin.name.insert_str(0, self.prefix.as_str());
             begin.path.clone_from(self.prefix.lengths());
         }

@@ -145,13 +145,6 @@ impl Id {
     }
 }
 
-impl Sort {
-    /// Whether it may change something outside its run.
-    pub(crate) fn is_effect(self) -> bool {
-        matches!(self, Self::Step | Self::Transaction | Self::Child | Self::Send)
-    }
-}
-
 impl Entry {
     /// The [build](crate::Kind::build_id) that began the operation. `None` for a signal, and for an entry of release 0.1.3.
     #[must_use]
@@ -180,7 +173,7 @@ impl Entry {
     /// Whether it is a call or transaction whose handler has returned `Err`, so that nothing was committed.
     #[must_use]
     pub fn is_refused(&self) -> bool {
-        let replies = self.result.as_ref().ok().filter(|_| self.sort == Sort::Transaction);
+        let replies = self.result.as_ref().ok().filter(|_| self.sort.has_replies());
         replies.is_some_and(|replies| matches!(replies.decode(), Ok(Err::<IgnoredAny, IgnoredAny>(_))))
     }
 
@@ -235,7 +228,7 @@ impl Entry {
 
     /// Whether it is a `now`, whose result is the time of its entry.
     pub(crate) fn is_time(&self) -> bool {
-        self.sort == Sort::Value
+        self.sort.is_local_value()
             && self.result.as_ref().is_ok_and(|value| value.decode() == Ok(self.ended_ms))
     }
 
@@ -245,11 +238,8 @@ impl Entry {
 
     /// A step or child may take effect and still fail.
     pub(crate) fn may_have_effect(&self) -> bool {
-        match self.sort {
-            Sort::Step | Sort::Child => !self.mark.is_refused,
-            Sort::Transaction | Sort::Send => !self.has_failed(),
-            Sort::Input | Sort::Signal | Sort::Wait | Sort::Sleep | Sort::Value => false,
-        }
+        (self.sort.has_effect_before_entry() && !self.mark.is_refused)
+            || (self.sort.commits_with_entry() && !self.has_failed())
     }
 
     pub(crate) fn is_cancellation(&self) -> bool {

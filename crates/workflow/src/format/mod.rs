@@ -19,6 +19,7 @@ pub(crate) mod pending;
 pub(crate) mod policy;
 pub(crate) mod readers;
 pub(crate) mod rewind;
+mod sort;
 pub(crate) mod summary;
 pub(crate) mod target;
 pub(crate) mod task;

@@ -223,7 +223,7 @@ pub(crate) fn for_parent(child: &str, question: &str) -> String {
 impl DroppedInput {
     /// `None` unless it is a step with an input.
     pub(crate) fn of(id: &Id) -> Option<Self> {
-        let Mark { build, path, target, .. } = (id.sort == Sort::Step).then(|| id.mark.clone())?;
+        let Mark { build, path, target, .. } = id.sort.runs_work().then(|| id.mark.clone())?;
         Some(Self { name: id.name.clone(), nth: id.nth, began_ms: id.began_ms, build, path, target: target? })
     }
 

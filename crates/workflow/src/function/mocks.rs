@@ -15,7 +15,6 @@ use crate::execution::attempt::Work;
 use crate::execution::definition::Definition;
 use crate::execution::polling::locked;
 use crate::format::failure::Failure;
-use crate::format::journal::Sort;
 use crate::format::payload::{BYTES_MAX, Payload, Recorded, STEP_BYTES_MAX};
 use crate::replay::Begin;
 
@@ -131,7 +130,7 @@ impl Workflow {
     /// The attempts of an operation that a test has mocked. Call it while the operation is polled, because it reads the scope.
     pub(super) fn mocked(&self, begin: &Begin, result_type: &str, task: Option<&str>) -> Option<Work<'_>> {
         let execution = &*self.execution;
-        let mocks = Mocks::of(&execution.definition).filter(|_| begin.sort == Sort::Step)?;
+        let mocks = Mocks::of(&execution.definition).filter(|_| begin.sort.runs_work())?;
         let prefix = locked(&execution.scope).prefix.clone();
         let mock = mocks.find(&execution.definition.name, prefix.as_str(), &begin.name)?;
         if mock.result_type != result_type {

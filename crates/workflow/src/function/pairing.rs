@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::format::journal::Sort;
 use crate::format::mark::Uses;
 use crate::replay::{Member, Replay};
 
@@ -79,7 +78,7 @@ pub(super) fn pair(replay: &mut Replay, subjects: &[&Subject], body: &[Member]) 
 fn pair_block(replay: &mut Replay, block: u64, has_succeeded: bool) -> Pairing {
     let mut members = replay.trace.close(block).members;
     let effects = || members.iter().filter(|member| member.sort.is_effect());
-    let is_atomic = |member: &Member| matches!(member.sort, Sort::Transaction | Sort::Send);
+    let is_atomic = |member: &Member| member.sort.commits_with_entry();
     if let Some(call) = effects().find(|member| is_atomic(member) && replay.is_waiting(member)) {
         return Pairing::Undecided(call.name.clone());
     }
@@ -126,7 +125,7 @@ fn reversed_numbers(
             Some(positions().map(|nth| nth.min(*last)).collect())
         }
         // After each call that has committed.
-        (0, _) if matches!(uses[0].sort, Sort::Transaction | Sort::Send) => {
+        (0, _) if uses[0].sort.commits_with_entry() => {
             let committed = uses.iter().filter(|member| replay.may_have_effect(member));
             let committed = Vec::from_iter(committed.map(|member| member.nth));
             positions().eq(committed.iter().map(|nth| nth + 1)).then_some(committed)
@@ -138,7 +137,7 @@ fn reversed_numbers(
 /// Whether the action follows the only use of a step or child, and the function has since only repeated what led to that use.
 /// The next round of a loop looks like that.
 fn may_precede_next_use(action: &Reversal, only: &Member, body: &[Member]) -> bool {
-    if action.begun <= only.nth || !matches!(only.sort, Sort::Step | Sort::Child) {
+    if action.begun <= only.nth || !only.sort.has_effect_before_entry() {
         return false;
     }
     let later = &body[body.partition_point(|member| member.round < action.round)..];

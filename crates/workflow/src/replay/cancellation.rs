@@ -2,7 +2,7 @@
 
 use super::Replay;
 use super::rules::Rule;
-use crate::format::journal::{Id, Sort};
+use crate::format::journal::Id;
 use crate::format::pending::Pending;
 
 impl Replay {
@@ -45,8 +45,7 @@ impl Replay {
 
     /// The entries up to the place `ignored` do not count.
     fn precedes_unreached(&self, id: &Id, ignored: usize) -> bool {
-        if matches!(id.sort, Sort::Wait | Sort::Sleep | Sort::Child) || !self.rules.keep(Rule::SpareInserted)
-        {
+        if id.sort.is_passive() || !self.rules.keep(Rule::SpareInserted) {
             return false;
         }
         let later = self.history.entries().iter().enumerate().skip(self.cursor.frontier.max(ignored) + 1);
@@ -55,9 +54,7 @@ impl Replay {
         let mut children =
             self.pending.iter().filter(|(_, pending)| pending.child.is_some() && !pending.mark.is_accepted);
         later.any(|entry| {
-            entry.sort != Sort::Signal
-                && !entry.is_inserted
-                && !self.history.is_reached(&entry.name, entry.nth)
+            !entry.sort.is_arrival() && !entry.is_inserted && !self.history.is_reached(&entry.name, entry.nth)
         }) || children.any(|(name, pending)| !self.history.is_reached(name, pending.nth))
     }
 }

@@ -249,8 +249,8 @@ impl Replay {
         let is_abandoned = |stored: &Stored<'_>| stored.is_reached && stored.place.is_none();
         let behind =
             || left_behind(self.of_others(build, after, usize::MAX).filter(|stored| !is_abandoned(stored)));
-        let was_waiting =
-            behind().any(|stored| stored.place.is_none() || matches!(stored.sort, Sort::Sleep | Sort::Child));
+        let was_waiting = behind()
+            .any(|stored| stored.place.is_none() || stored.sort.is_timer() || stored.sort.starts_child());
         if !((has_failed || was_waiting) && self.rules.keep(Rule::NoEarlyEnd)) {
             return None;
         }
@@ -298,7 +298,7 @@ impl Replay {
     fn stored_including(&self, place: usize, kept: bool) -> impl DoubleEndedIterator<Item = Stored<'_>> {
         let entries = self.history.entries().iter().enumerate().skip(place.max(self.history.accepted()) + 1);
         let operations = entries.filter(move |(place, entry)| {
-            entry.sort != Sort::Signal
+            !entry.sort.is_arrival()
                 && entry.mark.note.is_none()
                 && (!self.history.is_displaced(Some(*place), entry.began_ms)
                     || (kept && self.history.result(&entry.name, entry.nth) == Some(*place)))
@@ -313,10 +313,9 @@ impl Replay {
             has_failed: entry.result.is_err() && !entry.is_cancellation(),
             is_only_attempted: false,
         });
-        let waits =
-            self.setup.waits.iter().filter(|(name, wait)| {
-                wait.sort == Sort::Wait || self.history.result(name, wait.nth).is_none()
-            });
+        let waits = self.setup.waits.iter().filter(|(name, wait)| {
+            wait.sort.awaits_signal() || self.history.result(name, wait.nth).is_none()
+        });
         let open = self
             .pending
             .iter()
@@ -330,7 +329,7 @@ impl Replay {
             place: None,
             is_inserted: pending.is_inserted,
             has_failed: false,
-            is_only_attempted: pending.sort != Sort::Child && !pending.is_sent(),
+            is_only_attempted: !pending.sort.starts_child() && !pending.is_sent(),
         });
         recorded.chain(pending).filter(|stored| !stored.mark.is_accepted)
     }
@@ -349,7 +348,7 @@ impl Stored<'_> {
 
     /// Also one that has failed, because it may have taken effect.
     fn is_unreached_step(&self) -> bool {
-        self.sort == Sort::Step && !self.is_reached && !self.is_inserted && !self.mark.is_refused
+        self.sort.runs_work() && !self.is_reached && !self.is_inserted && !self.mark.is_refused
     }
 }
 

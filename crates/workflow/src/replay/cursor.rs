@@ -1,6 +1,6 @@
 //! How far a function has got in its journal, by the results that it has taken.
 
-use crate::format::journal::{Entry, Sort};
+use crate::format::journal::Entry;
 
 /// Each place begins at that of the input, and only grows.
 #[derive(Default)]
@@ -56,25 +56,24 @@ impl Cursor {
     /// The function takes the entry at `place`, for an operation that it began after the one at `begun_after`.
     pub(super) fn advance(&mut self, entry: &Entry, place: usize, begun_after: usize) {
         if let Some(fork) = self.fork.as_mut().filter(|fork| fork.course == Course::Unknown) {
-            let is_recorded_later = entry.sort != Sort::Signal && !entry.is_inserted && place > fork.place;
+            let is_recorded_later = !entry.sort.is_arrival() && !entry.is_inserted && place > fork.place;
             if is_recorded_later && begun_after >= fork.place {
                 fork.course = Course::Followed;
             }
         }
-        if entry.sort != Sort::Signal && !entry.is_inserted {
+        if !entry.sort.is_arrival() && !entry.is_inserted {
             self.failed_effects.retain(|(failed, _)| *failed > begun_after.min(place));
         }
         if entry.sort.is_effect() && entry.result.is_err() && !entry.is_cancellation() {
             self.failed_effects.push((place, begun_after));
         }
-        match entry.sort {
-            _ if entry.result.is_err() => self.fork_at(entry, place),
-            Sort::Signal => {
-                self.signal = self.signal.max(place);
-                self.wait = self.wait.max(place);
-            }
-            Sort::Sleep => self.wait = self.wait.max(place),
-            _ => {}
+        if entry.result.is_err() {
+            self.fork_at(entry, place);
+        } else if entry.sort.is_arrival() {
+            self.signal = self.signal.max(place);
+            self.wait = self.wait.max(place);
+        } else if entry.sort.is_timer() {
+            self.wait = self.wait.max(place);
         }
         self.latest = self.latest.max(place);
         if !entry.is_inserted {

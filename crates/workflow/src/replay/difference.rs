@@ -88,8 +88,8 @@ impl Difference {
                     (Warn, Warn)
                 }
                 Change { is_own: false, .. } => (Pause, Warn),
-                Change { mismatch: Mismatch::Arguments | Mismatch::Order, .. }
-                | Change { sort: Sort::Child, is_in_loop: false, .. } => (PauseAndBlame, Warn),
+                Change { mismatch: Mismatch::Arguments | Mismatch::Order, .. } => (PauseAndBlame, Warn),
+                Change { sort, is_in_loop: false, .. } if sort.starts_child() => (PauseAndBlame, Warn),
                 Change { mismatch: Mismatch::Target, .. } => (PauseAndBlame, PauseAndBlame),
             },
             Self::MissedOperation { .. } | Self::BypassedEffect { .. } => (PauseAndBlame, Warn),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use crate::format::concern::Concern;
-use crate::format::journal::{Entry, Past, Sort};
+use crate::format::journal::{Entry, Past};
 use crate::format::mark::{Note, Uses};
 use crate::format::rewind::{Resume, Rewind};
 
@@ -70,15 +70,15 @@ pub(super) struct Patch {
 impl History {
     pub(super) fn push(&mut self, entry: Entry) {
         let place = self.entries.len();
-        match (entry.sort, entry.mark.note) {
-            (_, Some((note, distance))) => self.follow(note, &entry, place.checked_sub(distance)),
-            (Sort::Input, None) => self.begin_again(&entry),
-            (Sort::Signal, None) => {
+        match entry.mark.note {
+            Some((note, distance)) => self.follow(note, &entry, place.checked_sub(distance)),
+            None if entry.sort.begins_journal() => self.begin_again(&entry),
+            None if entry.sort.is_arrival() => {
                 self.name(&entry.name).unread.push_back(place);
                 self.unread.insert(place);
                 self.unread_bytes += entry.bytes();
             }
-            _ => {
+            None => {
                 self.name(&entry.name).results.entry(entry.nth).or_insert(place);
                 if entry.is_inserted {
                     self.inserted = Some(place);
@@ -126,7 +126,7 @@ impl History {
         let renewal = Past { generation: self.resumes.len() as u64, ..Past::default() };
         for place in voided.places(note) {
             let entry = &self.entries[place];
-            if entry.sort == Sort::Signal {
+            if entry.sort.is_arrival() {
                 self.remove_signal(place);
                 continue;
             }
@@ -134,7 +134,7 @@ impl History {
             name.results.remove(&entry.nth);
             let past = name.pasts.entry(entry.nth).or_default();
             past.has_failed_child |= has_started_child(entry);
-            if entry.sort == Sort::Step || has_started_child(entry) {
+            if entry.sort.runs_work() || has_started_child(entry) {
                 past.voided = Some(place);
             }
         }
@@ -257,7 +257,7 @@ impl History {
     pub(super) fn has_new_values_since(&self, place: usize) -> bool {
         let later = self.gaps.iter().filter(|gap| gap.places.contains(&place));
         let mut voided = later.flat_map(|gap| gap.voided.range(..place)).map(|place| &self.entries[*place]);
-        voided.any(|entry| entry.result.is_ok() && entry.sort != Sort::Sleep)
+        voided.any(|entry| entry.result.is_ok() && !entry.sort.is_timer())
     }
 
     pub(super) fn past(&self, name: &str, nth: u64) -> Past {
@@ -316,7 +316,7 @@ impl History {
     /// The entries of all operations since the input, with their places.
     pub(crate) fn recorded(&self) -> impl Iterator<Item = (usize, &Entry)> {
         let entries = self.entries.iter().enumerate().skip(self.input + 1);
-        entries.filter(|(_, entry)| entry.sort != Sort::Signal && entry.mark.note.is_none())
+        entries.filter(|(_, entry)| !entry.sort.is_arrival() && entry.mark.note.is_none())
     }
 
     /// Those whose results count.
@@ -409,7 +409,7 @@ impl History {
 /// Release 0.1.3 has not recorded the key. There a cancellation may have come before the start.
 fn has_started_child(entry: &Entry) -> bool {
     entry.child().is_some()
-        || (entry.sort == Sort::Child && entry.build().is_none() && !entry.is_cancellation())
+        || (entry.sort.starts_child() && entry.build().is_none() && !entry.is_cancellation())
 }
 
 /// One turn can copy this much.

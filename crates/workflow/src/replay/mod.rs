@@ -46,7 +46,7 @@ pub(crate) use self::wait::{Begin, Decision, Fit, Venue, WAITS_MAX, Withdrawal};
 use self::wait::{Stage, Wait};
 use crate::format::concern::Concern;
 use crate::format::features::Features;
-use crate::format::journal::{Entry, Id, Sort};
+use crate::format::journal::{Entry, Id};
 use crate::format::mark::Note;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::Pending;
@@ -160,7 +160,7 @@ impl Replay {
     }
 
     pub(crate) fn push(&mut self, entry: Entry) {
-        if entry.sort == Sort::Input {
+        if entry.sort.begins_journal() {
             self.cursor = Cursor::at(self.history.entries().len());
             self.clock_ms = entry.ended_ms;
         }

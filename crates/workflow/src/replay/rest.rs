@@ -7,7 +7,7 @@ use super::rules::Rule;
 use super::wait::{Stage, Wait};
 use super::{Phase, Replay, Rest};
 use crate::format::failure::Failure;
-use crate::format::journal::{Id, Sort};
+use crate::format::journal::Id;
 use crate::format::mark::Note;
 use crate::format::pending::Pending;
 
@@ -89,7 +89,7 @@ impl Replay {
             let history = &self.history;
             let with_results = self.waits.values_mut().filter(|wait| wait.is_open()).filter_map(|wait| {
                 let Id { name, nth, sort, .. } = &wait.id;
-                let signal = if *sort == Sort::Wait { history.signal(name) } else { None };
+                let signal = if sort.awaits_signal() { history.signal(name) } else { None };
                 Some((history.result(name, *nth).into_iter().chain(signal).min()?, wait))
             });
             let Some((place, wait)) = with_results.min_by_key(|(place, _)| is_ordered.then_some(*place))

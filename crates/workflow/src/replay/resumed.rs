@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Replay;
 use super::difference::Difference;
 use crate::format::concern::Concern;
-use crate::format::journal::{Entry, Id, Sort};
+use crate::format::journal::{Entry, Id};
 use crate::format::mark::{Note, Uses};
 use crate::format::payload::Payload;
 use crate::format::rewind::IMMINENT_MS;
@@ -215,7 +215,7 @@ impl Replay {
             && self.trace.claimed.get(name).unwrap_or(&0) < nth;
         let history = &self.history;
         if !is_after_first_action
-            || !matches!(sort, Sort::Step | Sort::Child)
+            || !sort.has_effect_before_entry()
             || history.past(name, nth - 1).generation == 0
         {
             return;

@@ -4,6 +4,7 @@ use std::task::{Poll, Waker};
 
 use super::*;
 use crate::format::failure::Failure;
+use crate::format::journal::Sort;
 use crate::format::mark::Mark;
 use crate::format::policy::{Edition, Mode};
 use crate::format::target::Target;

@@ -126,7 +126,7 @@ impl Trace {
     /// `latest` is the highest place that the function has taken.
     pub(super) fn drop_operation(&mut self, id: &Id, begun_round: usize, latest: usize, entries: &[Entry]) {
         self.failed_round = self.round;
-        if entries.get(self.last).is_some_and(|winner| winner.sort == Sort::Sleep && winner.result.is_ok()) {
+        if entries.get(self.last).is_some_and(|winner| winner.sort.is_timer() && winner.result.is_ok()) {
             let since = self.taken[self.round - 1].1;
             self.overtake(self.chain(since, begun_round));
         } else if entries.get(self.last).is_some_and(Entry::has_failed) {
@@ -318,7 +318,7 @@ impl Replay {
     /// A step or child may take effect and still fail. Any other effect commits together with its entry.
     pub(crate) fn may_have_effect(&self, member: &Member) -> bool {
         let entry = self.history.result(&member.name, member.nth).map(|place| &self.history.entries()[place]);
-        matches!(member.sort, Sort::Step | Sort::Child) || entry.is_some_and(Entry::may_have_effect)
+        member.sort.has_effect_before_entry() || entry.is_some_and(Entry::may_have_effect)
     }
 
     /// Whether the function still keeps this operation.
@@ -334,9 +334,7 @@ impl Replay {
     fn late_sleeps(&self) -> Vec<usize> {
         let taken = BTreeSet::from_iter(self.trace.taken.iter().map(|(place, _)| *place));
         let late = self.history.operations().filter(|(place, entry)| {
-            entry.sort == Sort::Sleep
-                && !taken.contains(place)
-                && self.history.is_reached(&entry.name, entry.nth)
+            entry.sort.is_timer() && !taken.contains(place) && self.history.is_reached(&entry.name, entry.nth)
         });
         late.map(|(place, _)| place).collect()
     }

@@ -109,7 +109,7 @@ impl Begin {
             path: Lengths::default(),
             is_in_stream: false,
             sort,
-            is_cancellable: sort != Sort::Value,
+            is_cancellable: !sort.is_local_value(),
             needs_permit: false,
             venue: Venue::Function,
             sagas: Vec::new(),
@@ -142,7 +142,7 @@ impl Replay {
         } = begin;
         check_name(&name).map_err(|reason| format!("an operation cannot begin: {reason}"))?;
         if self.waits.contains_key(&name) {
-            let remedy = if sort == Sort::Wait {
+            let remedy = if sort.awaits_signal() {
                 "receive a signal in one place, whatever the scope"
             } else {
                 "give each a name or a `scope` of its own"
@@ -170,13 +170,11 @@ impl Replay {
                 after_failures,
                 inserted_failure: self.cursor.inserted_failure.filter(|_| self.setup.features.resume_facts),
                 undoes,
-                is_saga_step: sort == Sort::Step
-                    && !sagas.is_empty()
-                    && self.setup.policy.announces_saga_steps,
+                is_saga_step: sort.runs_work() && !sagas.is_empty() && self.setup.policy.announces_saga_steps,
                 ..self.resume_facts(until_ms, receiver)
             },
             policy: if sagas.is_empty() { self.setup.policy } else { self.setup.policy.in_saga() },
-            past: Past { is_inherited: sort == Sort::Step && !self.guard.has_caught_up, ..Past::default() },
+            past: Past { is_inherited: sort.runs_work() && !self.guard.has_caught_up, ..Past::default() },
         };
         let begun_after = self.cursor.latest;
         let wait = Wait {
@@ -221,7 +219,7 @@ impl Replay {
         self.trace.begin(&wait.id, &wait.sagas);
         // If it is cancelled, it must not look like a wait that this build has inserted.
         if let Some(earlier) =
-            self.setup.waits.get(name).filter(|earlier| earlier.sort == Sort::Wait && earlier.is(&wait.id))
+            self.setup.waits.get(name).filter(|earlier| earlier.sort.awaits_signal() && earlier.is(&wait.id))
         {
             wait.id.mark = earlier.mark.clone();
         }
@@ -259,7 +257,7 @@ impl Replay {
 
     fn start(&self, id: Id) -> Decision {
         let stored = self.stored(&id);
-        let has_new_input = id.sort == Sort::Step
+        let has_new_input = id.sort.runs_work()
             && id.mark.target.is_some()
             && stored.is_none_or(|stored| stored.mark.target.is_none());
         let is_new_in_saga = id.mark.is_saga_step && stored.is_none();
@@ -278,7 +276,7 @@ impl Replay {
 
     fn take(&mut self, sort: Sort, place: usize, begun_after: usize, begun_round: usize) -> Poll<Recorded> {
         let entry = &self.history.entries()[place];
-        if entry.sort != sort && entry.sort != Sort::Signal {
+        if entry.sort != sort && !entry.sort.is_arrival() {
             let reason = format!("`{}` was recorded as a {}, and is now a {sort}", entry.name, entry.sort);
             self.stop(End::Paused(reason));
             return Poll::Pending;
@@ -296,7 +294,7 @@ impl Replay {
         self.clock_ms = self.clock_ms.max(entry.ended_ms);
         self.trace.take(place, entry, begun_round);
         let result = entry.result.clone().map_err(|failure| self.trace.blame_last_result(failure));
-        if entry.sort == Sort::Signal {
+        if entry.sort.is_arrival() {
             assert_eq!(self.history.signal(&entry.name), Some(place), "signals are read in order");
             self.history.remove_signal(place);
             self.trace.received.insert(place, begun_after);
@@ -354,10 +352,10 @@ impl Replay {
     fn must_end_first(&self, Wait { id, venue, .. }: &Wait) -> bool {
         let runs_elsewhere =
             |stored: &Pending| stored.attempts.task.is_some() || stored.attempts.runner.is_some();
-        match id.sort {
-            Sort::Child => id.policy.children_end_first,
-            _ => *venue != Venue::Function || self.stored(id).is_some_and(runs_elsewhere),
+        if id.sort.starts_child() {
+            return id.policy.children_end_first;
         }
+        *venue != Venue::Function || self.stored(id).is_some_and(runs_elsewhere)
     }
 
     /// Whether the server knows of it, and expects the function to go on waiting for it.
@@ -369,7 +367,7 @@ impl Replay {
     }
 
     fn has_committed(&self, id: &Id) -> bool {
-        let place = self.history.result(&id.name, id.nth).filter(|_| id.sort == Sort::Transaction);
+        let place = self.history.result(&id.name, id.nth).filter(|_| id.sort.has_replies());
         let entry = place.map(|place| &self.history.entries()[place]);
         entry.is_some_and(|entry| entry.result.is_ok() && !entry.is_refused())
     }
@@ -420,7 +418,7 @@ impl Wait {
 
     pub(super) fn is_parked(&self, pending: &BTreeMap<String, Pending>) -> bool {
         let stored = pending.get(&self.id.name).filter(|pending| pending.is(&self.id));
-        self.id.sort == Sort::Wait || stored.is_some_and(Pending::is_parked)
+        self.id.sort.awaits_signal() || stored.is_some_and(Pending::is_parked)
     }
 
     /// Whether it will only report: it decodes the answer to its call, or asks for a permit. Its report commits after the journal.
@@ -431,7 +429,7 @@ impl Wait {
 
     /// Why it cannot take this entry, if that is a signal of another type.
     pub(super) fn type_mismatch(&self, entry: &Entry) -> Option<String> {
-        let value = entry.result.as_ref().ok().filter(|_| entry.sort == Sort::Signal)?;
+        let value = entry.result.as_ref().ok().filter(|_| entry.sort.is_arrival())?;
         self.fit.as_ref()?(value)
     }
 

@@ -12,7 +12,7 @@ use super::facts::{Facts, Operation};
 use super::names::{FAILED, exact, own_name};
 use crate::format::ending::Cause;
 use crate::format::failure::Failure;
-use crate::format::journal::{Entry, Sort};
+use crate::format::journal::Entry;
 use crate::format::rewind::Resume;
 
 /// Sets of places.
@@ -123,11 +123,11 @@ pub(super) fn of_termination(facts: &Facts<'_>, ended_ms: u64) -> Failures {
 /// The causes and the possible timeouts of a run that has not recorded them. A cause is certain only if no other failure is equal to it.
 fn without_ending(facts: &Facts<'_>, outcome: &Failure) -> (Vec<Cause>, Vec<usize>) {
     let forward = || facts.all().filter(|operation| operation.is_forward());
-    let is_timeout = |entry: &Entry| entry.sort == Sort::Sleep && outcome.is_timeout_of(own_name(entry));
+    let is_timeout = |entry: &Entry| entry.sort.is_timer() && outcome.is_timeout_of(own_name(entry));
     let equal = forward()
         .filter(|Operation { entry, .. }| entry.result.as_ref().err() == Some(outcome) || is_timeout(entry));
     let equal = Vec::from_iter(equal.map(|operation| Cause::Entry(operation.place)));
-    let sleeps = forward().filter(|operation| operation.entry.sort == Sort::Sleep);
+    let sleeps = forward().filter(|operation| operation.entry.sort.is_timer());
     // It may be a timeout in another branch than the cause.
     let ends_branch = |sleep| {
         facts.followers(sleep).all(|next| next.after != sleep.end || !next.is_forward())
@@ -271,14 +271,14 @@ impl<'f> Search<'f> {
         let Self { facts, choices, .. } = *self;
         let Failed { id, last, named } = failed;
         let is_operation = matches!(id, Cause::Entry(_));
-        let is_timeout = is_operation && named.sort == Sort::Sleep;
+        let is_timeout = is_operation && named.sort.is_timer();
         let is_by_itself = matches!(blame, Blame::Presumed(_));
 
         if choices.blames(named) {
             return Ok(true);
         }
         let is_kept = self.is_kept(failed);
-        if is_kept && (named.has_failed() || named.sort == Sort::Sleep) && named.mark.undoes.is_none() {
+        if is_kept && (named.has_failed() || named.sort.is_timer()) && named.mark.undoes.is_none() {
             return Ok(false);
         }
         if self.is_cause(&failed) {
@@ -318,7 +318,7 @@ impl<'f> Search<'f> {
             "{}it is not known whether it has handled the failure of {}`{name}`: if so, give `keep {exact}`; \
              if `{name}` has made it fail, rewind to that, or give `repeat {FAILED}{exact}`",
             if is_by_itself && !is_quoted && blame.failures().is_empty() { BY_ITSELF } else { "" },
-            if named.has_failed() || named.sort == Sort::Sleep { "" } else { "the saga with " },
+            if named.has_failed() || named.sort.is_timer() { "" } else { "the saga with " },
         ))
     }
 
@@ -327,7 +327,7 @@ impl<'f> Search<'f> {
         let facts = self.facts;
         // Without an ending, a sleep is the only trace of a step that has timed out.
         let may_stand = move |later: &&Operation<'_>| {
-            later.stands || (facts.ending.is_none() && later.entry.sort == Sort::Sleep)
+            later.stands || (facts.ending.is_none() && later.entry.sort.is_timer())
         };
         // The last execution may have failed before it came to a kept effect, which is then in none of its sagas.
         let is_unreached = move |later: &&Operation<'_>| {

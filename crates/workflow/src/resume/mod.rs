@@ -126,13 +126,13 @@ pub(crate) fn plan(facts: &Facts<'_>, stop: Stop<'_>, typed: &Resume, now_ms: u6
 
     // The rows of signals and values depend on the fates of the entries around them.
     let entries = || facts.all().map(|operation| (operation.place, operation.entry));
-    planner.judge(entries().filter(|(_, entry)| entry.sort != Sort::Value))?;
+    planner.judge(entries().filter(|(_, entry)| !entry.sort.is_local_value()))?;
     planner.check_overtaken()?;
     planner.check_reversed()?;
     planner.prepare_signals();
     planner.judge(history.signals())?;
     planner.deadlines = planner.repeated_deadlines();
-    planner.judge(entries().filter(|(_, entry)| entry.sort == Sort::Value))?;
+    planner.judge(entries().filter(|(_, entry)| entry.sort.is_local_value()))?;
     planner.check_stranded()?;
     planner.check_deadlines()?;
     planner.check_old_times()?;

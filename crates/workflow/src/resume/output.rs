@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::facts::{Facts, Operation};
 use super::{Fate, Plan, Planner, Stop};
 use crate::format::ending::UNRECORDED;
-use crate::format::journal::{Entry, Sort};
+use crate::format::journal::Entry;
 use crate::format::mark::Uses;
 use crate::format::rewind::{Distances, Resume, ResumeDetails, Resumed, Rewind, SHOWN_MAX};
 
@@ -90,13 +90,13 @@ impl<'a> Planner<'a> {
                 && entries[*place].mark.undoes.is_none()
         };
         let (signals, mut again): (Vec<_>, Vec<_>) =
-            changed.iter().copied().filter(is_listed).partition(|place| entries[*place].sort == Sort::Signal);
+            changed.iter().copied().filter(is_listed).partition(|place| entries[*place].sort.is_arrival());
         again.extend(self.repeated_losers().map(|loser| loser.place));
         let entry = |place: usize| entries.get(place).unwrap_or_else(|| self.facts.operations[&place].entry);
         let name = |place: &usize| entry(*place).name.clone();
         let has_new_key = |place: &usize| {
             let is_renewed = renewed.contains(place) || self.fate(*place) == Fate::Renewed;
-            is_renewed && matches!(entry(*place).sort, Sort::Step | Sort::Child)
+            is_renewed && entry(*place).sort.has_effect_before_entry()
         };
         let listed = again.iter().map(|place| (name(place), has_new_key(place)));
         let listed =

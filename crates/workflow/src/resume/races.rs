@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::facts::{Facts, Operation};
 use super::names::{FAILED, exact};
 use super::{Fate, Planner};
-use crate::format::journal::Sort;
 
 impl<'a> Planner<'a> {
     /// The operations that had ended in a branch that a kept timeout or failure drops, each with that winner. It wins again before they can run.
@@ -42,7 +41,7 @@ impl<'a> Planner<'a> {
         let mut kept = kept.filter_map(|place| self.facts.operations.get(place));
         self.facts.ending.is_none()
             && kept.any(|child| {
-                child.entry.sort == Sort::Child && child.has_raced(sleep) && !self.is_repeated(child)
+                child.entry.sort.starts_child() && child.has_raced(sleep) && !self.is_repeated(child)
             })
     }
 
@@ -50,7 +49,7 @@ impl<'a> Planner<'a> {
     pub(super) fn check_reversed(&self) -> Result<(), String> {
         let mut retried = self.failures.retried.iter().filter_map(|place| self.facts.operations.get(place));
         let reversed = retried.find(|sleep| {
-            let is_timeout = sleep.entry.sort == Sort::Sleep && sleep.entry.result.is_ok();
+            let is_timeout = sleep.entry.sort.is_timer() && sleep.entry.result.is_ok();
             is_timeout && !self.choices.blames(sleep.entry) && self.may_have_kept_loser(sleep)
         });
         let Some(sleep) = reversed else { return Ok(()) };

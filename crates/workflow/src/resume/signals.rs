@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::facts::Operation;
 use super::names::{SIGNAL, exact, own_name};
 use super::{Fate, Planner, Stop};
-use crate::format::journal::{Entry, Sort};
+use crate::format::journal::Entry;
 
 #[derive(Default)]
 pub(super) struct Signals<'a> {
@@ -44,7 +44,7 @@ impl<'a> Planner<'a> {
             unrecorded.zip(&self.compensation.actions).find_map(|(_, place)| facts.operations.get(place));
         self.signals.doubtful_from = again.chain(undo.map(|undo| (0, undo.entry.name.as_str()))).min();
         let operations =
-            facts.all().map(|operation| operation.entry).filter(|entry| entry.sort != Sort::Wait);
+            facts.all().map(|operation| operation.entry).filter(|entry| !entry.sort.awaits_signal());
         self.signals.operations = operations.map(own_name).collect();
 
         let again = facts.all().filter(|operation| self.first_answer(operation).is_some());
@@ -56,7 +56,7 @@ impl<'a> Planner<'a> {
         let retried = self.failures.retried.iter().map(|place| &facts.operations[place]);
         // A timeout stands for the operations that it has dropped.
         let may_repeat_effect =
-            |failed: &&Operation<'_>| failed.entry.sort.is_effect() || failed.entry.sort == Sort::Sleep;
+            |failed: &&Operation<'_>| failed.entry.sort.is_effect() || failed.entry.sort.is_timer();
         for failed in retried.filter(may_repeat_effect).filter(|failed| !failed.is_dropped()) {
             if !failed.entry.is_cancellation()
                 && !self.choices.blames(failed.entry)
@@ -70,7 +70,7 @@ impl<'a> Planner<'a> {
 
         let mut counts = BTreeMap::<&str, u64>::new();
         for (place, entry) in
-            facts.history.entries().iter().enumerate().filter(|(_, entry)| entry.sort == Sort::Signal)
+            facts.history.entries().iter().enumerate().filter(|(_, entry)| entry.sort.is_arrival())
         {
             let count = counts.entry(&entry.name).or_default();
             *count += 1;

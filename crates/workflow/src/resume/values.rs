@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::facts::Operation;
 use super::names::{exact, own_name};
 use super::{Fate, Planner, Stop};
-use crate::format::journal::Sort;
 use crate::format::rewind::IMMINENT_MS;
 
 impl<'a> Planner<'a> {
@@ -30,10 +29,8 @@ impl<'a> Planner<'a> {
                 || (sleep.is_dropped()
                     && (self.stop.is_termination() || is_repeated(sleep.end) || has_raced_repeated()))
         };
-        let sleeps = self
-            .facts
-            .all()
-            .filter(|operation| operation.entry.sort == Sort::Sleep && operation.is_forward());
+        let sleeps =
+            self.facts.all().filter(|operation| operation.entry.sort.is_timer() && operation.is_forward());
         sleeps.filter(is_deadline).filter(begins_again).collect()
     }
 
@@ -87,7 +84,7 @@ impl<'a> Planner<'a> {
         // It may be the reference of a payment that was refunded.
         let is_undone = self.compensation.undone.contains(&value.place);
         let needs_it = |user: &Operation<'_>| match self.fate(user.place) {
-            Fate::Kept if user.entry.sort == Sort::Sleep => !user.is_dropped() && !is_for_deadline,
+            Fate::Kept if user.entry.sort.is_timer() => !user.is_dropped() && !is_for_deadline,
             Fate::Kept => user.entry.sort.is_effect(),
             // A request with the same idempotency key should be the same request.
             Fate::Repeated => user.entry.may_have_effect() && !sets_deadline && !is_undone,

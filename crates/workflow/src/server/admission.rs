@@ -19,7 +19,6 @@ use super::schedule::overlap;
 use super::stopping;
 use super::{Phase, Server, Until, definition, now_ms, own_key, run_at, typed};
 use crate::format::features::Features;
-use crate::format::journal::Sort;
 use crate::format::links::Link;
 use crate::format::payload::Payload;
 use crate::format::summary::Status;
@@ -217,10 +216,7 @@ fn is_idle(server: &Server) -> bool {
         Phase::Paused { .. } => true,
         Phase::Waiting(_) => {
             server.pending.children().next().is_some()
-                && server
-                    .pending
-                    .values()
-                    .all(|pending| pending.child.is_some() || pending.sort == Sort::Sleep)
+                && server.pending.values().all(|pending| pending.child.is_some() || pending.sort.is_timer())
         }
         _ => false,
     };

@@ -13,7 +13,7 @@ use crate::format::concern::Concern;
 use crate::format::ending::Ending;
 use crate::format::failure::shortened;
 use crate::format::features::Features;
-use crate::format::journal::{Entry, Id, Sort};
+use crate::format::journal::{Entry, Id};
 use crate::format::mark::is_default;
 use crate::format::pending::Pending;
 use crate::format::policy::{Edition, Mode, Policy};
@@ -123,7 +123,7 @@ impl Checks {
     /// The function leaves memory to wait.
     pub(super) fn forget_reached_waits(&mut self, history: &History) {
         self.waits.retain(|name, wait| {
-            (wait.sort == Sort::Wait || wait.mark.outlasts_deploys()) && !history.is_reached(name, wait.nth)
+            (wait.sort.awaits_signal() || wait.mark.outlasts_deploys()) && !history.is_reached(name, wait.nth)
         });
     }
 

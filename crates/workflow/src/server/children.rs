@@ -9,7 +9,7 @@ use super::resumes;
 use super::{Server, run_at};
 use crate::format::failure::Failure;
 use crate::format::features::Features;
-use crate::format::journal::{Entry, Id, Nonce, Sort, child_key, derived};
+use crate::format::journal::{Entry, Id, Nonce, child_key, derived};
 use crate::format::payload::Payload;
 use crate::format::pending::{Pending, State};
 use crate::format::wire::{ChildEnded, Control, KIND_PREFIX, Launch, Origin, Start};
@@ -98,7 +98,7 @@ fn record_end(turn: &mut Turn<'_>, ChildEnded { name, child, outcome }: ChildEnd
 
 /// Release 0.1.3 has not recorded the kind of a child, so each is tried.
 pub(super) fn of_entry(entry: &Entry, nonce: Nonce, cx: &mut Cx<Server>) -> Vec<String> {
-    if entry.sort != Sort::Child || entry.child().is_some() {
+    if !entry.sort.starts_child() || entry.child().is_some() {
         return Vec::from_iter(entry.child().map(str::to_owned));
     }
     let key = child_key(cx.key(), &entry.name, derived(nonce, &entry.name, entry.nth));

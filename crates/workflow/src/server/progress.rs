@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Flush, Server};
 use crate::format::features::Features;
-use crate::format::journal::{Entry, Progress, Sort};
+use crate::format::journal::{Entry, Progress};
 use crate::format::policy::Policy;
 use crate::format::rewind::Rewind;
 
@@ -38,7 +38,7 @@ impl ProgressLog {
         let unmarked = if policy.records_facts { BTreeSet::new() } else { self.emitting_steps().await };
         for (number, entry) in journal.range(*first..).take(usize::MAX).await {
             let has_values = entry.mark.has_progress
-                || (entry.sort == Sort::Step && entry.result.is_ok() && unmarked.contains(&entry.name));
+                || (entry.sort.runs_work() && entry.result.is_ok() && unmarked.contains(&entry.name));
             if has_values && voided.contains(&number) {
                 stale.push(number);
             }

@@ -9,7 +9,7 @@ use genserver::{Cx, Outcome};
 use crate::format::error::Error;
 use crate::format::failure::Failure;
 use crate::format::features::Features;
-use crate::format::journal::{Entry, Id, Sort};
+use crate::format::journal::{Entry, Id};
 use crate::format::mark::Note;
 use crate::format::payload::Payload;
 use crate::format::pending::Pending;
@@ -107,7 +107,7 @@ impl Server {
     async fn has_used_cancellation(&self) -> bool {
         let mut entries = self.journal.range(..).rev();
         while let Some((_, entry)) = entries.next().await {
-            if entry.sort == Sort::Input
+            if entry.sort.begins_journal()
                 || matches!(entry.mark.note, Some((Note::CancelledAgain | Note::Resumed, _)))
             {
                 break;

@@ -13,7 +13,7 @@ use crate::format::deaths::Death;
 use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
 use crate::format::features::Features;
-use crate::format::journal::{Id, Progress, Sort};
+use crate::format::journal::{Id, Progress};
 use crate::format::payload::{BYTES_MAX, Payload};
 use crate::format::pending::{Pending, Runner, State};
 use crate::format::ticket::Place;
@@ -130,7 +130,7 @@ impl Turn<'_> {
 
     fn is_kept_step(&self, id: &Id) -> bool {
         let is_it = |kept: &Id| kept.name == id.name && kept.nth == id.nth;
-        id.sort == Sort::Step && self.shared.as_ref().is_some_and(|shared| shared.replay.waiting().any(is_it))
+        id.sort.runs_work() && self.shared.as_ref().is_some_and(|shared| shared.replay.waiting().any(is_it))
     }
 
     /// Any report that ends an attempt shows whether its thread may still run.

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use crate::execution::Shared;
 use crate::format::failure::{Again, Failure};
 use crate::format::features::Features;
-use crate::format::journal::{Entry, Id, Progress, Sort};
+use crate::format::journal::{Entry, Id, Progress};
 use crate::format::mark::{Mark, Note, is_default};
 use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::{Attempts, Pending, State};
@@ -77,7 +77,7 @@ impl Turn<'_> {
         if !(bytes == 0 && shared.is_idle && shared.is_passive()) {
             return Next::Stay;
         }
-        let signals = replay.waiting().filter(|id| id.sort == Sort::Wait);
+        let signals = replay.waiting().filter(|id| id.sort.awaits_signal());
         let phase = Phase::Waiting(signals.map(|id| (id.name.clone(), storable(id, self.cx))).collect());
         self.run.checks.forget_reached_waits(replay.history());
         self.forget_unreached();
@@ -109,7 +109,7 @@ impl Turn<'_> {
             pending.failures = 0;
             pending.attempts.delays = 0;
             // Followers still need their ends, a replay their marks, and a rollback their deaths.
-            let is_announced = pending.sort == Sort::Step && pending.mark.outlasts_deploys();
+            let is_announced = pending.sort.runs_work() && pending.mark.outlasts_deploys();
             pending.is_sent() || pending.has_progress || is_announced || !is_default(&pending.attempts.deaths)
         });
     }
@@ -234,9 +234,10 @@ impl Turn<'_> {
         let mut due: Vec<_> = due.map(|(name, pending)| (pending.due_ms, pending.id(name))).collect();
         due.sort_by_key(|(due_ms, _)| *due_ms);
         for (_, id) in due {
-            match id.sort {
-                Sort::Sleep => self.record(&id, Ok(Payload::unit())),
-                _ => self.pending(&id).set_state(State::Ready),
+            if id.sort.is_timer() {
+                self.record(&id, Ok(Payload::unit()));
+            } else {
+                self.pending(&id).set_state(State::Ready);
             }
         }
     }
