@@ -16,8 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::permits::{self, is_declared, undeclared, want};
 use super::schedule::overlap;
-use super::stopping;
-use super::{Phase, Server, Until, definition, now_ms, own_key, run_at, typed};
+use super::{Phase, Server, Until, definition, now_ms, own_key, run_at, stopping, typed};
 use crate::format::features::Features;
 use crate::format::links::Link;
 use crate::format::payload::Payload;

@@ -4,8 +4,7 @@ use durable::DurableCx;
 use genserver::{Cx, HandleCall, Outcome, ReplyTo};
 use serde::{Deserialize, Serialize};
 
-use super::resumes;
-use super::{Phase, Server};
+use super::{Phase, Server, resumes};
 use crate::format::command::{Applied, Apply, CommandId};
 use crate::format::error::Error;
 use crate::format::features::Features;

@@ -4,10 +4,9 @@ use durable::{Answered, DurableCall, DurableCx, PreparedCall};
 use genserver::Cx;
 use netkernel::host;
 
-use super::Turn;
 use super::operations::Operations;
 use super::plans::refusal;
-use super::{Phase, Server, run_at};
+use super::{Phase, Server, Turn, run_at};
 use crate::format::error::Error;
 use crate::format::features::Features;
 use crate::format::journal::Id;

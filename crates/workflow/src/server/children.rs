@@ -3,10 +3,7 @@
 use durable::{DurableAddr, DurableCx};
 use genserver::Cx;
 
-use super::Turn;
-use super::admission;
-use super::resumes;
-use super::{Server, run_at};
+use super::{Server, Turn, admission, resumes, run_at};
 use crate::format::failure::Failure;
 use crate::format::features::Features;
 use crate::format::journal::{Entry, Id, Nonce, child_key, derived};

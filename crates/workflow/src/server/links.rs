@@ -3,10 +3,8 @@
 use durable::DurableCx;
 use genserver::{Cx, HandleCast, Outcome};
 
-use super::admission;
-use super::children;
 use super::schedule::{self, is_scheduled_run, overlap};
-use super::{Phase, Server, definition, own_key, run_at, typed};
+use super::{Phase, Server, admission, children, definition, own_key, run_at, typed};
 use crate::format::failure::Failure;
 use crate::format::features::Features;
 use crate::format::links::Link;

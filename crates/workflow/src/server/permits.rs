@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use durable::DurableCx;
 use genserver::Cx;
 
-use super::admission;
-use super::tasks;
-use super::{Server, definition};
+use super::{Server, admission, definition, tasks};
 use crate::format::pending::State;
 use crate::format::ticket::Ticket;
 use crate::queue::{self, Grant, QUEUE_PREFIX, Release, Want};

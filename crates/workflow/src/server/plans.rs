@@ -8,8 +8,7 @@ use futures_util::future::{join_all, try_join_all};
 use genserver::Cx;
 use values::cbor::Form;
 
-use super::calls;
-use super::{Phase, Server, definition, now_ms, run_at};
+use super::{Phase, Server, calls, definition, now_ms, run_at};
 use crate::execution::{Execution, check};
 use crate::format::ending::{Dropped, Ending};
 use crate::format::error::Error;

@@ -3,15 +3,12 @@
 use durable::DurableCx;
 use genserver::{Cx, Outcome, ReplyTo};
 
-use super::admission;
-use super::children;
-use super::holds;
-use super::links;
-use super::plans;
 use super::plans::{child_question, refusal};
-use super::schedule;
 use super::schedule::overlap;
-use super::{PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, notify_parent, own_key, typed};
+use super::{
+    PAUSED_REMINDER, Phase, Server, TIMER, Until, admission, children, definition, holds, links,
+    notify_parent, own_key, plans, schedule, typed,
+};
 use crate::format::error::Error;
 use crate::format::failure::Failure;
 use crate::format::features::Features;

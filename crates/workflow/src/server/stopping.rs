@@ -12,9 +12,7 @@ use genserver::Cx;
 use netkernel::host;
 use serde::{Deserialize, Serialize};
 
-use super::Turn;
-use super::admission;
-use super::{Server, definition, now_ms};
+use super::{Server, Turn, admission, definition, now_ms};
 use crate::execution::activity::STOPS_WITHIN;
 use crate::execution::handover::stop_thread;
 use crate::format::features::Features;

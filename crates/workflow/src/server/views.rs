@@ -9,8 +9,7 @@ use durable::{DurableCx, IndexValues, Kind};
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
 
-use super::Turn;
-use super::{Server, definition};
+use super::{Server, Turn, definition};
 use crate::execution::Execution;
 use crate::execution::definition::Definition;
 use crate::format::error::Error;

@@ -14,10 +14,10 @@ use crate::format::summary::Warning;
 use crate::format::wire::{Alarm, Launch, Origin, RunEnded, Signal, Start};
 use crate::replay::UNREAD_BYTES_MAX;
 use crate::server::admission::{self, InheritedPermits};
-use crate::server::resumes;
 use crate::server::schedule::{Line, StoredTimetable};
-use crate::server::views;
-use crate::server::{Phase, Server, TIMER, check_input, definition, notify_parent, now_ms, own_key, typed};
+use crate::server::{
+    Phase, Server, TIMER, check_input, definition, notify_parent, now_ms, own_key, resumes, typed, views,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sender {

@@ -15,15 +15,12 @@ use crate::format::payload::Payload;
 use crate::format::pending::Pending;
 use crate::format::rewind::Rewind;
 use crate::format::wire::{Alarm, Control};
-use crate::server::admission;
 use crate::server::bulk::AppliedCommands;
-use crate::server::calls;
-use crate::server::children;
-use crate::server::holds;
-use crate::server::links;
 use crate::server::schedule::{self, overlap};
 use crate::server::stopping::CHECK_PAUSE_MAX;
-use crate::server::{Phase, Server, TIMER, definition, now_ms, run_at};
+use crate::server::{
+    Phase, Server, TIMER, admission, calls, children, definition, holds, links, now_ms, run_at,
+};
 
 impl Server {
     /// Returns the reply, and whether the key is deleted.

@@ -18,14 +18,12 @@ use crate::format::wire::{
     Probe, Probed, ResumeInDetail, ReviewHolds, RunEnded, Signal, Start,
 };
 use crate::queue::Grant;
-use crate::server::calls;
-use crate::server::children;
-use crate::server::holds;
-use crate::server::permits;
 use crate::server::resumes::{self, ResumeReply};
 use crate::server::schedule::{self, overlap};
 use crate::server::stopping::{self, CHECK_PAUSE_MAX};
-use crate::server::{Flush, Phase, Server, TIMER, Until, definition, now_ms};
+use crate::server::{
+    Flush, Phase, Server, TIMER, Until, calls, children, definition, holds, now_ms, permits,
+};
 
 impl GenServer for Server {
     async fn init(&mut self, _: &mut Cx<Self>) -> Result<(), InitError> {

@@ -20,18 +20,13 @@ use crate::format::summary::{Status, Warning};
 use crate::format::wire::Alarm;
 use crate::replay::End;
 use crate::server::admission::{self, OwnPermit, Readmission};
-use crate::server::calls;
-use crate::server::children;
 use crate::server::large::Large;
-use crate::server::permits;
 use crate::server::phase::Illegal;
-use crate::server::plans;
 use crate::server::schedule::overlap;
-use crate::server::stopping;
 use crate::server::tasks::{self, TaskCalls};
-use crate::server::views;
 use crate::server::{
-    Flush, PAUSED_REMINDER, Phase, Server, TIMER, Until, definition, notify_parent, now_ms, own_key,
+    Flush, PAUSED_REMINDER, Phase, Server, TIMER, Until, calls, children, definition, notify_parent, now_ms,
+    own_key, permits, plans, stopping, views,
 };
 
 impl Server {

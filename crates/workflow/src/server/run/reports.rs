@@ -18,12 +18,7 @@ use crate::format::payload::{BYTES_MAX, Payload};
 use crate::format::pending::{Pending, Runner, State};
 use crate::format::ticket::Place;
 use crate::replay::{End, Withdrawal};
-use crate::server::calls;
-use crate::server::children;
-use crate::server::holds;
-use crate::server::stopping;
-use crate::server::tasks;
-use crate::server::{UPGRADE_PAUSE, definition, permits, typed};
+use crate::server::{UPGRADE_PAUSE, calls, children, definition, holds, permits, stopping, tasks, typed};
 
 impl Turn<'_> {
     /// Stores notes before reports, which may follow from them. Returns about how many bytes that takes.

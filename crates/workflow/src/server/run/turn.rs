@@ -15,11 +15,7 @@ use crate::format::payload::{Payload, Recorded};
 use crate::format::pending::{Attempts, Pending, State};
 use crate::format::rewind::Resume;
 use crate::replay::End;
-use crate::server::calls;
-use crate::server::children;
-use crate::server::stopping;
-use crate::server::views;
-use crate::server::{Phase, Server, definition};
+use crate::server::{Phase, Server, calls, children, definition, stopping, views};
 
 pub(in crate::server) struct Turn<'a> {
     pub(in crate::server) run: &'a mut Server,

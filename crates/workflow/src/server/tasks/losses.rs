@@ -10,9 +10,7 @@ use genserver::{Cx, HandleCast, Outcome};
 use netkernel::host;
 use serde::{Deserialize, Serialize};
 
-use super::current;
-use super::outcomes;
-use super::reinstate;
+use super::{current, outcomes, reinstate};
 use crate::execution::handover::running_nodes;
 use crate::format::deaths::{Death, Machine, Process};
 use crate::format::failure::Failure;
@@ -22,11 +20,8 @@ use crate::format::journal::Id;
 use crate::format::pending::State;
 use crate::format::task::{Offer, WorkerGone, WorkerSilent};
 use crate::format::ticket::Ticket;
-use crate::server::Turn;
-use crate::server::holds;
-use crate::server::stopping;
 use crate::server::stopping::StoppingAttempts;
-use crate::server::{Phase, Server, Until, definition};
+use crate::server::{Phase, Server, Turn, Until, definition, holds, stopping};
 
 /// Why an attempt has no result.
 #[derive(Clone, Copy)]

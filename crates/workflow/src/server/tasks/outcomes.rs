@@ -7,12 +7,8 @@ use genserver::{Cx, HandleCall, Outcome, ReplyTo, System};
 use netkernel::host;
 use values::cbor::BYTES_HINT;
 
-use super::current;
-use super::current_id;
-use super::demand;
-use super::losses;
 use super::losses::Loss;
-use super::task_call;
+use super::{current, current_id, demand, losses, task_call};
 use crate::execution::retry::{Retry, Verdict, exhausted};
 use crate::execution::scope::metric_name;
 use crate::format::error::Error;
@@ -25,12 +21,7 @@ use crate::format::pending::State;
 use crate::format::task::{Demand, FinishTask, Offer, TaskOutcome};
 use crate::format::ticket::Ticket;
 use crate::queue::{self, QUEUE_PREFIX, Settle};
-use crate::server::Turn;
-use crate::server::admission;
-use crate::server::holds;
-use crate::server::permits;
-use crate::server::stopping;
-use crate::server::{Phase, Server, Until, definition, now_ms};
+use crate::server::{Phase, Server, Turn, Until, admission, definition, holds, now_ms, permits, stopping};
 
 /// The resource that makes a queue a kind of tasks. It fails for a result of another type.
 #[derive(Clone, Copy)]

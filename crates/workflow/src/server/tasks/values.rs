@@ -5,8 +5,7 @@ use durable::{Map, Value};
 use genserver::{Cx, HandleCall, Outcome, ReplyTo};
 use serde::{Deserialize, Serialize};
 
-use super::current;
-use super::losses;
+use super::{current, losses};
 use crate::format::features::Features;
 use crate::format::journal::{Id, Progress};
 use crate::format::payload::Payload;
