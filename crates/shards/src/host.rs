@@ -18,7 +18,7 @@ use crate::error::{Error, FactorError, OpenError, SplitError};
 use crate::format::{Answer, Flag, Greeting, ReplicaRequest, Request, ShardId, Survivor};
 use crate::leader::Application;
 use crate::rebuild;
-use crate::replica::{Context, Node, Recovery};
+use crate::replica::{self, Context, Node, Recovery};
 use crate::router::Router;
 use crate::settings::{Settings, Topology};
 use crate::status::{Problem, Status};
@@ -130,9 +130,9 @@ impl Host {
         let mut status = match self.0.phase() {
             Phase::Closed => return None,
             Phase::Running(node) => {
-                let mut status = node.status();
-                node.describe_disk(&mut status);
-                node.describe_archive(&mut status);
+                let mut status = replica::status(&node);
+                replica::describe_disk(&node, &mut status);
+                replica::describe_archive(&node, &mut status);
                 status
             }
             Phase::Failed(problem) => Status { problems: vec![problem], ..Status::default() },
@@ -146,7 +146,7 @@ impl Host {
     #[must_use]
     pub fn members_with(&self, kind: &str) -> Vec<NodeId> {
         match self.0.phase() {
-            Phase::Running(node) => node.members_with(kind),
+            Phase::Running(node) => replica::members_with(&node, kind),
             Phase::Closed | Phase::Failed(_) => Vec::new(),
         }
     }
@@ -163,7 +163,8 @@ impl Host {
     ///
     /// [`Error::Unavailable`] if a member does not answer, because it may have a replica.
     pub async fn lost_shards(&self) -> Result<Vec<Recovery>, Error> {
-        self.0.node()?.recover(true).await
+        let node = self.0.node()?;
+        replica::recover(&node, true).await
     }
 
     /// Recreates each of the [lost shards](Self::lost_shards) from its most advanced replica. **Their last writes may be lost.**
@@ -172,7 +173,8 @@ impl Host {
     ///
     /// As for `lost_shards`. Shards that were recovered before the error stay recovered.
     pub async fn recover_accepting_loss(&self) -> Result<Vec<Recovery>, Error> {
-        self.0.node()?.recover(false).await
+        let node = self.0.node()?;
+        replica::recover(&node, false).await
     }
 
     /// Changes the replication factor to 1, 3 or 5. It returns when that is committed, and the replicas then move in the background.
@@ -181,7 +183,8 @@ impl Host {
     ///
     /// [`FactorError`]
     pub async fn set_replication_factor(&self, copies: u8, within: Duration) -> Result<(), FactorError> {
-        self.0.node()?.set_factor(copies, within).await
+        let node = self.0.node()?;
+        replica::set_factor(&node, copies, within).await
     }
 
     /// Begins to split a shard that has this [depth](crate::ShardStatus::depth), and does nothing if it has a greater one. **A split
@@ -191,7 +194,8 @@ impl Host {
     ///
     /// [`SplitError`]
     pub async fn split(&self, shard: ShardId, depth: u8, within: Duration) -> Result<(), SplitError> {
-        self.0.node()?.split(shard, depth, within).await
+        let node = self.0.node()?;
+        replica::request_split(&node, shard, depth, within).await
     }
 
     /// Changes whether the shards split by themselves, as those of a [growing](Settings::growing) store do.
@@ -200,7 +204,8 @@ impl Host {
     ///
     /// [`SplitError`]. Some shards may have changed.
     pub async fn set_growing(&self, grows: bool, within: Duration) -> Result<(), SplitError> {
-        self.0.node()?.set_flag(Flag::Grows, grows, within).await
+        let node = self.0.node()?;
+        replica::set_flag(&node, Flag::Grows, grows, within).await
     }
 
     /// Ends the [read-only](Settings::read_only) state of a restored store. **All that is due then runs.**
@@ -209,7 +214,8 @@ impl Host {
     ///
     /// [`Error::Unavailable`]. Some shards may have changed, and it is safe to repeat.
     pub async fn make_writable(&self, within: Duration) -> Result<(), Error> {
-        self.0.node()?.set_flag(Flag::ReadOnly, false, within).await.map_err(|error| match error {
+        let node = self.0.node()?;
+        replica::set_flag(&node, Flag::ReadOnly, false, within).await.map_err(|error| match error {
             SplitError::Refused { reason, .. } => Error::Unavailable { reason },
             SplitError::Store(error) => error,
         })
@@ -228,13 +234,14 @@ impl Host {
     ///
     /// [`Error::Unavailable`], also if the archive cannot be used or has another store. It may have taken effect, and is safe to repeat.
     pub async fn switch_archive(&self, within: Duration) -> Result<(), Error> {
-        self.0.node()?.switch_archive(within).await
+        let node = self.0.node()?;
+        replica::switch_archive(&node, within).await
     }
 
     /// Has the archive get the present moment within seconds, which takes an idle store up to a minute. It does not wait for that.
     pub fn archive_now(&self) {
         if let Phase::Running(node) = self.0.phase() {
-            node.archive_now();
+            replica::archive_now(&node);
         }
     }
 
@@ -443,7 +450,7 @@ impl Dispatch for Inbox {
         let heartbeat = postcard::take_from_bytes(&body).ok().filter(|_| from.role == Role::Node);
         let (heartbeat, trailer) = heartbeat.ok_or(Refusal::NoProc)?;
         if let Some(Phase::Running(node)) = self.0.upgrade().map(|shared| shared.phase()) {
-            node.hear(&from.node.id, heartbeat, postcard::from_bytes(trailer).ok());
+            replica::hear(&node, &from.node.id, heartbeat, postcard::from_bytes(trailer).ok());
         }
         Ok(())
     }

@@ -51,112 +51,106 @@ impl Audits {
     }
 }
 
-/// The side of every replica.
-impl Node {
-    /// Hashes the marked rows of one replica at a time. They keep replaced rows on the disk, so they are taken even if nobody asks.
-    pub(super) async fn hash_marked_rows(self: Arc<Self>) -> Result<(), Broken> {
-        loop {
-            let _elapsed = tokio::time::timeout(UNASKED_MAX, self.audits.is_wanted.notified()).await;
-            for shard in self.shards() {
-                if let Some((index, view)) = shard.machine.rows.take_marked() {
-                    let hash = RowsHash { index, hash: hash_rows(view).await? };
-                    locked(&self.audits.hashes).insert(shard.number, (shard.replica.id(), hash));
-                }
+/// Hashes the marked rows of one replica at a time. They keep replaced rows on the disk, so they are taken even if nobody asks.
+pub(super) async fn hash_marked_rows(node: Arc<Node>) -> Result<(), Broken> {
+    loop {
+        let _elapsed = tokio::time::timeout(UNASKED_MAX, node.audits.is_wanted.notified()).await;
+        for shard in node.shards() {
+            if let Some((index, view)) = shard.machine.rows.take_marked() {
+                let hash = RowsHash { index, hash: hash_rows(view).await? };
+                locked(&node.audits.hashes).insert(shard.number, (shard.replica.id(), hash));
             }
         }
-    }
-
-    /// A quorum has the hash `agreed`. If this replica has another, the machine is suspect, so all its files are rebuilt.
-    pub(super) fn accept_verdict(&self, shard: &Shard, agreed: RowsHash) -> Result<(), Broken> {
-        if self.audits.hash(shard, agreed.index).is_none_or(|own| own == agreed) {
-            return Ok(());
-        }
-        host::reached("a replica differs from its quorum");
-        let (shard, index) = (shard.number, agreed.index);
-        Err(self.disk.health.condemn(format_args!(
-            "the rows of shard {shard} differ from those of a quorum of its replicas, at entry {index}"
-        )))
     }
 }
 
-/// The leader's side.
-impl Node {
-    /// Audits the shards that this node leads, one at a time.
-    pub(super) async fn audit_periodically(self: Arc<Self>) {
-        let period = self.settings.audit_period;
-        // The marker at which all replicas of a shard last agreed. An idle shard needs no other.
-        let mut agreed_at = BTreeMap::new();
-        loop {
-            // The nodes of a cluster often start together.
-            tokio::time::sleep(period / 2 + period / 1_000 * (host::random() % 1_000) as u32).await;
-            let led: Vec<_> = self.shards().into_iter().filter(|shard| shard.serving().is_some()).collect();
-            locked(&self.audits.undecided).retain(|number| led.iter().any(|shard| shard.number == *number));
-            for shard in led {
-                let key = (shard.number, shard.generation);
-                if agreed_at.get(&key).copied() != shard.machine.rows.applied_index()
-                    && let Some(index) = self.audit(&shard).await
-                {
-                    agreed_at.insert(key, index);
-                }
-            }
-        }
+/// A quorum has the hash `agreed`. If this replica has another, the machine is suspect, so all its files are rebuilt.
+pub(super) fn accept_verdict(node: &Node, shard: &Shard, agreed: RowsHash) -> Result<(), Broken> {
+    if node.audits.hash(shard, agreed.index).is_none_or(|own| own == agreed) {
+        return Ok(());
     }
+    host::reached("a replica differs from its quorum");
+    let (shard, index) = (shard.number, agreed.index);
+    Err(node.disk.health.condemn(format_args!(
+        "the rows of shard {shard} differ from those of a quorum of its replicas, at entry {index}"
+    )))
+}
 
-    /// Returns the index of its marker if all replicas agree.
-    async fn audit(&self, shard: &Shard) -> Option<u64> {
-        let membership = shard.replica.status().committed_membership;
-        let term = shard.replica.leading().filter(|_| membership.nodes.len() > 1)?;
-        let index = shard.replica.propose(term, rows::AUDIT_MARKER).await.ok()?.0.index;
-        let hashes = self.collect(shard, &membership, index).await;
-        // Only a quorum of the present voters can rebuild a replica.
-        if shard.replica.status().membership != membership {
-            return None;
-        }
-        let Some(agreed) = agreed_by_quorum(&membership, &hashes) else {
-            let differ = hashes.values().any(|hash| Some(hash) != hashes.values().next());
-            if differ && locked(&self.audits.undecided).insert(shard.number) {
-                tracing::error!(
-                    shard = shard.number,
-                    "the replicas of a durable shard differ, and no quorum agrees"
-                );
+/// Audits the shards that this node leads, one at a time.
+pub(super) async fn run(node: Arc<Node>) {
+    let period = node.settings.audit_period;
+    // The marker at which all replicas of a shard last agreed. An idle shard needs no other.
+    let mut agreed_at = BTreeMap::new();
+    loop {
+        // The nodes of a cluster often start together.
+        tokio::time::sleep(period / 2 + period / 1_000 * (host::random() % 1_000) as u32).await;
+        let led: Vec<_> = node.shards().into_iter().filter(|shard| shard.serving().is_some()).collect();
+        locked(&node.audits.undecided).retain(|number| led.iter().any(|shard| shard.number == *number));
+        for shard in led {
+            let key = (shard.number, shard.generation);
+            if agreed_at.get(&key).copied() != shard.machine.rows.applied_index()
+                && let Some(index) = audit(&node, &shard).await
+            {
+                agreed_at.insert(key, index);
             }
-            return None;
-        };
-        host::reached("a quorum of replicas has one hash");
-        locked(&self.audits.undecided).remove(&shard.number);
-        let mut differing: Vec<_> =
-            hashes.iter().filter(|(_, hash)| **hash != agreed).map(|(id, _)| *id).collect();
-        // This node's own verdict ends this task.
-        differing.sort_by_key(|id| *id == shard.replica.id());
-        for &to in &differing {
-            let request = request(shard, ReplicaRequest::Verdict { to, agreed });
-            let _next_audit_retries = self.ask::<()>(&membership.nodes[&to], &request, REQUEST_WITHIN).await;
         }
-        (differing.is_empty() && hashes.len() == membership.nodes.len()).then_some(index)
     }
+}
 
-    /// The hashes that become ready in time. A replica has none if it is down, of release 0.1.2, or skips the marker by a snapshot.
-    async fn collect(
-        &self,
-        shard: &Shard,
-        membership: &Membership,
-        index: u64,
-    ) -> BTreeMap<ReplicaId, RowsHash> {
-        let deadline = Instant::now() + self.settings.audit_period.min(COLLECT_WITHIN);
-        let (mut hashes, mut pending) = (BTreeMap::new(), membership.nodes.clone());
-        while !pending.is_empty() && Instant::now() < deadline {
-            for (to, node) in std::mem::take(&mut pending) {
-                let request = request(shard, ReplicaRequest::Hash { to, index });
-                match self.ask::<Option<RowsHash>>(&node, &request, REQUEST_WITHIN).await {
-                    Ok(Some(hash)) => drop(hashes.insert(to, hash)),
-                    Ok(None) => drop(pending.insert(to, node)),
-                    Err(_) => {}
-                }
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        hashes
+/// Returns the index of its marker if all replicas agree.
+async fn audit(node: &Node, shard: &Shard) -> Option<u64> {
+    let membership = shard.replica.status().committed_membership;
+    let term = shard.replica.leading().filter(|_| membership.nodes.len() > 1)?;
+    let index = shard.replica.propose(term, rows::AUDIT_MARKER).await.ok()?.0.index;
+    let hashes = collect(node, shard, &membership, index).await;
+    // Only a quorum of the present voters can rebuild a replica.
+    if shard.replica.status().membership != membership {
+        return None;
     }
+    let Some(agreed) = agreed_by_quorum(&membership, &hashes) else {
+        let differ = hashes.values().any(|hash| Some(hash) != hashes.values().next());
+        if differ && locked(&node.audits.undecided).insert(shard.number) {
+            tracing::error!(
+                shard = shard.number,
+                "the replicas of a durable shard differ, and no quorum agrees"
+            );
+        }
+        return None;
+    };
+    host::reached("a quorum of replicas has one hash");
+    locked(&node.audits.undecided).remove(&shard.number);
+    let mut differing: Vec<_> =
+        hashes.iter().filter(|(_, hash)| **hash != agreed).map(|(id, _)| *id).collect();
+    // This node's own verdict ends this task.
+    differing.sort_by_key(|id| *id == shard.replica.id());
+    for &to in &differing {
+        let request = request(shard, ReplicaRequest::Verdict { to, agreed });
+        let _next_audit_retries = node.ask::<()>(&membership.nodes[&to], &request, REQUEST_WITHIN).await;
+    }
+    (differing.is_empty() && hashes.len() == membership.nodes.len()).then_some(index)
+}
+
+/// The hashes that become ready in time. A replica has none if it is down, of release 0.1.2, or skips the marker by a snapshot.
+async fn collect(
+    node: &Node,
+    shard: &Shard,
+    membership: &Membership,
+    index: u64,
+) -> BTreeMap<ReplicaId, RowsHash> {
+    let deadline = Instant::now() + node.settings.audit_period.min(COLLECT_WITHIN);
+    let (mut hashes, mut pending) = (BTreeMap::new(), membership.nodes.clone());
+    while !pending.is_empty() && Instant::now() < deadline {
+        for (to, member) in std::mem::take(&mut pending) {
+            let request = request(shard, ReplicaRequest::Hash { to, index });
+            match node.ask::<Option<RowsHash>>(&member, &request, REQUEST_WITHIN).await {
+                Ok(Some(hash)) => drop(hashes.insert(to, hash)),
+                Ok(None) => drop(pending.insert(to, member)),
+                Err(_) => {}
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    hashes
 }
 
 fn request(shard: &Shard, request: ReplicaRequest) -> Request {

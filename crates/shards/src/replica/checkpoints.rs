@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use consensus::Log;
 
-use super::Node;
 use super::shard::Shard;
+use super::{Node, archiving};
 use crate::disk::Broken;
 use crate::sync::locked;
 
@@ -34,7 +34,10 @@ pub(super) async fn run(node: Arc<Node>) -> Result<(), Broken> {
             if shard.machine.log.state().purged < Some(position)
                 && let Some(index) = replicated(&node, shard)
             {
-                shard.replica.compact(index.min(position.index).min(node.archived(shard)?)).await;
+                shard
+                    .replica
+                    .compact(index.min(position.index).min(archiving::archived(&node, shard)?))
+                    .await;
                 is_purging = true;
             }
         }

@@ -15,8 +15,8 @@
 //! The leader of shard 0 commits it, heartbeats spread it, and each other leader commits it to its own shard.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use consensus::{ReplicaId, Status};
@@ -24,10 +24,10 @@ use netkernel::{NodeId, Responder};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::Node;
 use super::peers::{Peers, SILENCE};
 use super::placement::Layout;
 use super::shard::{RETRY, Shard};
+use super::{Node, archiving, heartbeat};
 use crate::disk::Broken;
 use crate::error::{Error, FactorError};
 use crate::format::rows::{self, Write};
@@ -35,163 +35,161 @@ use crate::format::{Answer, Factor, Request, StoreInfo, VERSION, encode};
 use crate::settings::COPIES;
 use crate::sync::locked;
 
-impl Node {
-    pub(super) fn allowed_version(&self) -> u32 {
-        if self.settings.holds_version { self.disk.version() } else { VERSION }
-    }
+#[derive(Default)]
+pub(super) struct Configuration {
+    /// The newest replication factor that an operator is known to have set.
+    factor: Mutex<Option<Factor>>,
+    is_upgrading: AtomicBool,
+}
 
-    /// Reads the newest replication factor and archive, and begins to upgrade the files if that is due. It runs before each heartbeat.
-    pub(super) fn follow_configuration(self: &Arc<Self>) -> Result<(), Broken> {
-        if let Some(first) = self.shard(0) {
-            self.learn_factor(first.read_row(&rows::FACTOR)?);
-            self.learn_archive(first.read_row(&rows::ARCHIVE)?);
-        }
-        let due = self
-            .disk
-            .store()
-            .filter(|_| self.disk.version() < VERSION)
-            .and_then(|store| self.due_version(store));
-        if let Some(version) = due
-            && !self.is_upgrading.swap(true, Ordering::AcqRel)
-        {
-            let (node, disk) = (Arc::clone(self), Arc::clone(&self.disk));
-            self.spawn(async move {
-                // An earlier upgrade may have ended since the version was chosen.
-                if version > disk.version() {
-                    node.disk.health.blocking(move || disk.upgrade(version)).await?;
-                    tracing::info!(
-                        version,
-                        "the durable store has a new version; earlier releases can no longer open it"
-                    );
-                }
-                node.is_upgrading.store(false, Ordering::Release);
-                node.news.notify_one();
-                Ok(())
-            });
-        }
-        Ok(())
+impl Configuration {
+    pub(super) fn factor(&self) -> Option<Factor> {
+        *locked(&self.factor)
     }
+}
 
-    /// The newest version above that of the files which a peer has reached, or which all nodes allow.
-    fn due_version(&self, store: StoreInfo) -> Option<u32> {
-        let peers = locked(&self.peers);
-        let has_risen = |version| {
-            peers.open().any(|(node, peer)| peer.store == Some(store) && peers.version(node) >= version)
-        };
-        // A shard that does not serve may still need an old member for a replica, and its replicas are not known.
-        let serves =
-            |shard| peers.claim(shard).is_some_and(|(claim, is_current)| is_current && claim.is_serving);
-        let is_allowed =
-            |version| self.numbers().all(serves) && self.below(version, store, &peers).is_empty();
-        (self.disk.version() + 1..=VERSION).rev().find(|version| has_risen(*version) || is_allowed(*version))
+pub(super) fn allowed_version(node: &Node) -> u32 {
+    if node.settings.holds_version { node.disk.version() } else { VERSION }
+}
+
+/// Reads the newest replication factor and archive, and begins to upgrade the files if that is due. It runs before each heartbeat.
+pub(super) fn follow(node: &Arc<Node>) -> Result<(), Broken> {
+    if let Some(first) = node.shard(0) {
+        learn_factor(node, first.read_row(&rows::FACTOR)?);
+        archiving::learn_archive(node, first.read_row(&rows::ARCHIVE)?);
     }
-
-    /// The nodes that have or may get replicas, and are not known to allow the newest version.
-    pub(super) fn outdated(&self, store: StoreInfo, peers: &Peers) -> Vec<NodeId> {
-        self.below(VERSION, store, peers)
-    }
-
-    pub(super) fn below(&self, version: u32, store: StoreInfo, peers: &Peers) -> Vec<NodeId> {
-        let open = peers.open().filter(|(_, peer)| peer.store.is_none_or(|other| other == store));
-        let mut nodes: BTreeSet<_> = open.map(|(node, _)| node).chain([&self.context.me]).collect();
-        if self.disk.version() < version {
-            let claims = self.numbers().filter_map(|shard| peers.claim(shard));
-            nodes.extend(claims.flat_map(|(claim, _)| claim.membership.nodes.values()));
-        }
-        let allowed = |node: &NodeId| match *node == self.context.me {
-            true => self.allowed_version(),
-            false => peers.trailer(node).map_or(1, |trailer| trailer.allowed_version),
-        };
-        nodes.into_iter().filter(|node| allowed(node) < version).cloned().collect()
-    }
-
-    pub(super) fn learn_factor(&self, factor: Option<Factor>) {
-        let mut known = locked(&self.factor);
-        if factor.is_some_and(|factor| COPIES.contains(&factor.copies)) && factor > *known {
-            *known = factor;
-            self.news.notify_one();
-        }
-    }
-
-    /// Has the leader of shard 0 commit a replication factor.
-    pub(crate) async fn set_factor(&self, copies: u8, within: Duration) -> Result<(), FactorError> {
-        let (deadline, mut is_unknown) = (Instant::now() + within, false);
-        loop {
-            let error = match self.try_set_factor(copies).await {
-                Err(error @ (FactorError::Store(_) | FactorError::Outdated { .. })) => error,
-                result => return result,
-            };
-            is_unknown |= matches!(error, FactorError::Store(Error::Unknown { .. }));
-            // A node that has just been upgraded is outdated for a moment.
-            let patience =
-                if matches!(error, FactorError::Store(_)) { deadline } else { deadline - within / 2 };
-            if Instant::now() >= patience {
-                return Err(if is_unknown {
-                    Error::Unknown { reason: error.to_string() }.into()
-                } else {
-                    error
-                });
+    let due = node
+        .disk
+        .store()
+        .filter(|_| node.disk.version() < VERSION)
+        .and_then(|store| due_version(node, store));
+    if let Some(version) = due
+        && !node.configuration.is_upgrading.swap(true, Ordering::AcqRel)
+    {
+        let (upgrading, disk) = (Arc::clone(node), Arc::clone(&node.disk));
+        node.spawn(async move {
+            // An earlier upgrade may have ended since the version was chosen.
+            if version > disk.version() {
+                upgrading.disk.health.blocking(move || disk.upgrade(version)).await?;
+                tracing::info!(
+                    version,
+                    "the durable store has a new version; earlier releases can no longer open it"
+                );
             }
-            tokio::time::sleep(RETRY).await;
-        }
+            upgrading.configuration.is_upgrading.store(false, Ordering::Release);
+            upgrading.news.notify_one();
+            Ok(())
+        });
     }
+    Ok(())
+}
 
-    async fn try_set_factor(&self, copies: u8) -> Result<(), FactorError> {
-        if !COPIES.contains(&copies) {
-            return Err(FactorError::Invalid { copies });
-        }
-        let store =
-            self.disk.store().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
-        let members = self.layout.borrow().preferences.first().map_or(0, Vec::len);
-        if usize::from(copies) > members {
-            return Err(FactorError::TooFewMembers { copies, members });
-        }
-        let nodes = self.below(FACTOR_VERSION, store, &locked(&self.peers));
-        if self.disk.version() < FACTOR_VERSION && !nodes.is_empty() {
-            return Err(FactorError::Outdated { nodes });
-        }
-        let leader =
-            locked(&self.peers).leader(0).ok_or_else(|| Error::unavailable("shard 0 has no leader"))?;
-        let request = encode(&Request::SetFactor { store: store.id, copies });
-        match self.context.net.call(&leader.node, &self.layer, request, SILENCE).await {
-            Ok(reply) => {
-                self.learn_factor(Some(Answer::decode(&reply)?));
-                self.update_layout(&self.context.topology.members());
-                Ok(())
-            }
-            Err(error) if error.executed() == netkernel::Executed::No => {
-                Err(crate::router::unreachable(&leader.node, &error).into())
-            }
-            Err(error) => Err(Error::Unknown { reason: format!("`{}`: {error}", leader.node) }.into()),
-        }
+/// The newest version above that of the files which a peer has reached, or which all nodes allow.
+fn due_version(node: &Node, store: StoreInfo) -> Option<u32> {
+    let peers = locked(&node.peers);
+    let has_risen = |version| {
+        peers.open().any(|(member, peer)| peer.store == Some(store) && peers.version(member) >= version)
+    };
+    // A shard that does not serve may still need an old member for a replica, and its replicas are not known.
+    let serves = |shard| peers.claim(shard).is_some_and(|(claim, is_current)| is_current && claim.is_serving);
+    let is_allowed = |version| node.numbers().all(serves) && below(node, version, store, &peers).is_empty();
+    (node.disk.version() + 1..=VERSION).rev().find(|version| has_risen(*version) || is_allowed(*version))
+}
+
+/// The nodes that have or may get replicas, and are not known to allow the newest version.
+pub(super) fn outdated(node: &Node, store: StoreInfo, peers: &Peers) -> Vec<NodeId> {
+    below(node, VERSION, store, peers)
+}
+
+pub(super) fn below(node: &Node, version: u32, store: StoreInfo, peers: &Peers) -> Vec<NodeId> {
+    let open = peers.open().filter(|(_, peer)| peer.store.is_none_or(|other| other == store));
+    let mut nodes: BTreeSet<_> = open.map(|(member, _)| member).chain([&node.context.me]).collect();
+    if node.disk.version() < version {
+        let claims = node.numbers().filter_map(|shard| peers.claim(shard));
+        nodes.extend(claims.flat_map(|(claim, _)| claim.membership.nodes.values()));
     }
+    let allowed = |member: &NodeId| match *member == node.context.me {
+        true => allowed_version(node),
+        false => peers.trailer(member).map_or(1, |trailer| trailer.allowed_version),
+    };
+    nodes.into_iter().filter(|member| allowed(member) < version).cloned().collect()
+}
 
-    /// Answers [`Request::SetFactor`].
-    pub(super) async fn commit_factor(
-        self: Arc<Self>,
-        copies: u8,
-        responder: Responder,
-    ) -> Result<(), Broken> {
-        let leading = self.shard(0).and_then(|shard| Some((shard.replica.leading()?, shard)));
-        let Some((term, shard)) = leading.filter(|_| COPIES.contains(&copies)) else {
-            Answer::retry(format_args!("`{}` does not lead shard 0", self.context.me)).send(responder);
-            return Ok(());
+pub(super) fn learn_factor(node: &Node, factor: Option<Factor>) {
+    let mut known = locked(&node.configuration.factor);
+    if factor.is_some_and(|factor| COPIES.contains(&factor.copies)) && factor > *known {
+        *known = factor;
+        node.news.notify_one();
+    }
+}
+
+/// Has the leader of shard 0 commit a replication factor.
+pub(crate) async fn set_factor(node: &Node, copies: u8, within: Duration) -> Result<(), FactorError> {
+    let (deadline, mut is_unknown) = (Instant::now() + within, false);
+    loop {
+        let error = match try_set_factor(node, copies).await {
+            Err(error @ (FactorError::Store(_) | FactorError::Outdated { .. })) => error,
+            result => return result,
         };
-        if shard.read_row(&rows::VERSION)? < Some(FACTOR_VERSION) {
-            Answer::retry("shard 0 has not reached version 2 of the store: its replicas must all be up")
-                .send(responder);
-            return Ok(());
+        is_unknown |= matches!(error, FactorError::Store(Error::Unknown { .. }));
+        // A node that has just been upgraded is outdated for a moment.
+        let patience = if matches!(error, FactorError::Store(_)) { deadline } else { deadline - within / 2 };
+        if Instant::now() >= patience {
+            return Err(if is_unknown { Error::Unknown { reason: error.to_string() }.into() } else { error });
         }
-        // The log's length orders it after a change whose outcome is unknown. The known factor does so after a recovery.
-        let known = locked(&self.factor).map(|factor| factor.serial);
-        let factor = Factor { serial: known.max(shard.replica.status().last_index).unwrap_or(0) + 1, copies };
-        match shard.replica.propose(term, encode(&[(rows::FACTOR, Some(encode(&factor)))].as_slice())).await {
-            Ok(_) => Answer::done(&factor),
-            Err(error) => Answer::Failed(Error::Unknown { reason: error.to_string() }),
-        }
-        .send(responder);
-        Ok(())
+        tokio::time::sleep(RETRY).await;
     }
+}
+
+async fn try_set_factor(node: &Node, copies: u8) -> Result<(), FactorError> {
+    if !COPIES.contains(&copies) {
+        return Err(FactorError::Invalid { copies });
+    }
+    let store = node.disk.store().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
+    let members = node.layout.borrow().preferences.first().map_or(0, Vec::len);
+    if usize::from(copies) > members {
+        return Err(FactorError::TooFewMembers { copies, members });
+    }
+    let nodes = below(node, FACTOR_VERSION, store, &locked(&node.peers));
+    if node.disk.version() < FACTOR_VERSION && !nodes.is_empty() {
+        return Err(FactorError::Outdated { nodes });
+    }
+    let leader = locked(&node.peers).leader(0).ok_or_else(|| Error::unavailable("shard 0 has no leader"))?;
+    let request = encode(&Request::SetFactor { store: store.id, copies });
+    match node.context.net.call(&leader.node, &node.layer, request, SILENCE).await {
+        Ok(reply) => {
+            learn_factor(node, Some(Answer::decode(&reply)?));
+            heartbeat::update_layout(node, &node.context.topology.members());
+            Ok(())
+        }
+        Err(error) if error.executed() == netkernel::Executed::No => {
+            Err(crate::router::unreachable(&leader.node, &error).into())
+        }
+        Err(error) => Err(Error::Unknown { reason: format!("`{}`: {error}", leader.node) }.into()),
+    }
+}
+
+/// Answers [`Request::SetFactor`].
+pub(super) async fn commit_factor(node: Arc<Node>, copies: u8, responder: Responder) -> Result<(), Broken> {
+    let leading = node.shard(0).and_then(|shard| Some((shard.replica.leading()?, shard)));
+    let Some((term, shard)) = leading.filter(|_| COPIES.contains(&copies)) else {
+        Answer::retry(format_args!("`{}` does not lead shard 0", node.context.me)).send(responder);
+        return Ok(());
+    };
+    if shard.read_row(&rows::VERSION)? < Some(FACTOR_VERSION) {
+        Answer::retry("shard 0 has not reached version 2 of the store: its replicas must all be up")
+            .send(responder);
+        return Ok(());
+    }
+    // The log's length orders it after a change whose outcome is unknown. The known factor does so after a recovery.
+    let known = node.configuration.factor().map(|factor| factor.serial);
+    let factor = Factor { serial: known.max(shard.replica.status().last_index).unwrap_or(0) + 1, copies };
+    match shard.replica.propose(term, encode(&[(rows::FACTOR, Some(encode(&factor)))].as_slice())).await {
+        Ok(_) => Answer::done(&factor),
+        Err(error) => Answer::Failed(Error::Unknown { reason: error.to_string() }),
+    }
+    .send(responder);
+    Ok(())
 }
 
 impl Shard {
@@ -208,9 +206,9 @@ impl Shard {
             tokio::time::sleep(RETRY).await;
         }
         let factor = self.read_row(&rows::FACTOR).unwrap_or_default();
-        node.learn_factor(factor);
+        learn_factor(node, factor);
         if factor > node.layout.borrow().factor {
-            node.update_layout(&node.context.topology.members());
+            heartbeat::update_layout(node, &node.context.topology.members());
         }
     }
 

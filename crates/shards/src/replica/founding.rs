@@ -2,138 +2,136 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use netkernel::NodeId;
 
 use super::Node;
 use super::peers::Standing;
+use super::replicas::Hosting;
 use crate::disk::{Broken, Head};
 use crate::format::{NamedFounder, ShardId, StoreInfo};
 use crate::status::Problem;
 use crate::sync::locked;
 
-impl Node {
-    /// Joins the store that another member has, or founds one.
-    pub(super) async fn found_or_join(self: &Arc<Self>) -> Result<(), Broken> {
-        let (store, heads, rows) = match self.existing_store() {
-            Some(store) => {
-                self.has_joined.store(true, Ordering::Relaxed);
-                (store, BTreeMap::new(), Vec::new())
+/// Joins the store that another member has, or founds one.
+pub(super) async fn found_or_join(node: &Arc<Node>) -> Result<(), Broken> {
+    let (store, heads, rows) = match existing_store(node) {
+        Some(store) => {
+            node.rivals.note_joining();
+            (store, BTreeMap::new(), Vec::new())
+        }
+        None if obstacle(node).is_none() => {
+            let members = node.context.topology.preferences(1).first().map_or(0, Vec::len);
+            let (store, rows) = node.settings.new_store(members);
+            tracing::info!(shards = store.shards, copies = store.copies, "founding the durable store");
+            if members <= 1 && node.context.topology.may_miss_members() {
+                tracing::warn!(
+                    "founding a durable store without seeds: if this node has lost its folder, this is a second store; in a cluster, set CLUSTERLUCK_MEET"
+                );
             }
-            None if self.founding_obstacle().is_none() => {
-                let members = self.context.topology.preferences(1).first().map_or(0, Vec::len);
-                let (store, rows) = self.settings.new_store(members);
-                tracing::info!(shards = store.shards, copies = store.copies, "founding the durable store");
-                if members <= 1 && self.context.topology.may_miss_members() {
-                    tracing::warn!(
-                        "founding a durable store without seeds: if this node has lost its folder, this is a second store; in a cluster, set CLUSTERLUCK_MEET"
-                    );
-                }
-                let heads =
-                    (0..store.shards).map(|shard: ShardId| (shard, Head::founding(0, &self.context.me)));
-                (store, heads.collect(), rows)
-            }
-            None => return Ok(()),
-        };
-        let (_hosting, disk) = (self.hosting.lock().await, Arc::clone(&self.disk));
-        for machine in self.disk.health.blocking(move || disk.join(store, heads, &rows)).await? {
-            self.start_replica(machine).await?;
+            let heads = (0..store.shards).map(|shard: ShardId| (shard, Head::founding(0, &node.context.me)));
+            (store, heads.collect(), rows)
         }
-        Ok(())
+        None => return Ok(()),
+    };
+    let hosting = Hosting::begin(node).await;
+    let disk = Arc::clone(&node.disk);
+    for machine in node.disk.health.blocking(move || disk.join(store, heads, &rows)).await? {
+        hosting.start(machine).await?;
     }
+    Ok(())
+}
 
-    /// Why this node has no store.
-    pub(super) fn founding_problems(&self) -> Vec<Problem> {
-        if let Some(node) = self.possible_host() {
-            return vec![Problem::StoreUnknown { node }];
-        }
-        let mut problems = vec![Problem::NotFounded { reason: self.founding_waits_for() }];
-        let members = self.context.topology.members();
-        if members.len() > 1 {
-            let reason = self.founder_mistake().or_else(|| self.missing_members(&members));
-            problems.extend(reason.map(|reason| Problem::NoFounder { reason }));
-        }
-        problems
+/// Why this node has no store.
+pub(super) fn problems(node: &Node) -> Vec<Problem> {
+    if let Some(member) = possible_host(node) {
+        return vec![Problem::StoreUnknown { node: member }];
     }
-
-    pub(super) fn founding_waits_for(&self) -> String {
-        self.founding_obstacle().unwrap_or_else(|| "it is being founded".to_owned())
+    let mut problems = vec![Problem::NotFounded { reason: waits_for(node) }];
+    let members = node.context.topology.members();
+    if members.len() > 1 {
+        let reason = founder_mistake(node).or_else(|| missing_members(node, &members));
+        problems.extend(reason.map(|reason| Problem::NoFounder { reason }));
     }
+    problems
+}
 
-    /// Of two stores, a node joins only the one that serves.
-    fn existing_store(&self) -> Option<StoreInfo> {
-        let peers = locked(&self.peers);
-        let serving =
-            peers.open().filter(|(node, _)| peers.origin(node).is_none_or(|origin| !origin.rejects_calls));
-        serving.filter_map(|(_, heartbeat)| heartbeat.store).find(|store| store.is_valid())
+pub(super) fn waits_for(node: &Node) -> String {
+    obstacle(node).unwrap_or_else(|| "it is being founded".to_owned())
+}
+
+/// Of two stores, a node joins only the one that serves.
+fn existing_store(node: &Node) -> Option<StoreInfo> {
+    let peers = locked(&node.peers);
+    let serving =
+        peers.open().filter(|(member, _)| peers.origin(member).is_none_or(|origin| !origin.rejects_calls));
+    serving.filter_map(|(_, heartbeat)| heartbeat.store).find(|store| store.is_valid())
+}
+
+/// Why this node may not found the store now. A founder that has lost its disk must find the old store, not found a second.
+fn obstacle(node: &Node) -> Option<String> {
+    // In this order: the seeds introduce the members, and the members' answers show the founders.
+    let has_met_seeds = node.context.topology.has_met_seeds();
+    let members = node.context.topology.members();
+    let possible_host = possible_host(node);
+    if let Some(mistake) = founder_mistake(node).or_else(|| missing_members(node, &members)) {
+        Some(mistake)
+    } else if !node.settings.is_founder {
+        Some("this node waits for the founder, which must open the store".to_owned())
+    } else if !has_met_seeds {
+        Some(UNMET_SEEDS.to_owned())
+    } else if !members.contains(&node.context.me) {
+        Some("the founder is in no ring".to_owned())
+    } else {
+        Some(format!("the founder waits until `{}` has answered that it has no store", possible_host?))
     }
+}
 
-    /// Why this node may not found the store now. A founder that has lost its disk must find the old store, not found a second.
-    fn founding_obstacle(&self) -> Option<String> {
-        // In this order: the seeds introduce the members, and the members' answers show the founders.
-        let has_met_seeds = self.context.topology.has_met_seeds();
-        let members = self.context.topology.members();
-        let possible_host = self.possible_host();
-        if let Some(mistake) = self.founder_mistake().or_else(|| self.missing_members(&members)) {
-            Some(mistake)
-        } else if !self.settings.is_founder {
-            Some("this node waits for the founder, which must open the store".to_owned())
-        } else if !has_met_seeds {
-            Some(UNMET_SEEDS.to_owned())
-        } else if !members.contains(&self.context.me) {
-            Some("the founder is in no ring".to_owned())
+/// Says so if the founder expects more members.
+fn missing_members(node: &Node, members: &[NodeId]) -> Option<String> {
+    let peers = locked(&node.peers);
+    let founders =
+        members.iter().filter_map(|member| peers.origin(member)).filter(|origin| origin.is_founder);
+    let own = node.settings.is_founder.then_some(node.settings.founding_members as u64);
+    let expected = founders.map(|origin| origin.founding_members).chain(own).max()?;
+    let known = members.len() as u64;
+    (1..expected).contains(&known).then(|| {
+        format!("the founder has no seeds, and knows {known} of the {expected} members of `expect` or CLUSTERLUCK_EXPECT: the others may have a store")
+    })
+}
+
+/// A member that has not answered that it has no store.
+fn possible_host(node: &Node) -> Option<NodeId> {
+    let (members, peers) = (node.context.topology.members(), locked(&node.peers));
+    members.into_iter().find(|member| match peers.standing(member) {
+        Some(Standing::Open(heartbeat)) => heartbeat.store.is_some(),
+        Some(Standing::Closed { has_files }) => *has_files,
+        None => *member != node.context.me,
+    })
+}
+
+/// Why the members do not have exactly one founder. Two founders would each hear that the other has no store.
+fn founder_mistake(node: &Node) -> Option<String> {
+    let members = node.context.topology.members();
+    let (me, peers) = (&node.context.me, locked(&node.peers));
+    let mut founders = BTreeSet::from_iter(node.settings.is_founder.then_some(me));
+    let mut named = BTreeMap::from_iter(node.settings.named_founder.as_ref().map(|named| (me, named)));
+    let mut unknown = Vec::new();
+    for member in members.iter().filter(|member| *member != me) {
+        if let Some(origin) = peers.origin(member) {
+            founders.extend(origin.is_founder.then_some(member));
+            named.extend(origin.named.as_ref().map(|named| (member, named)));
         } else {
-            Some(format!("the founder waits until `{}` has answered that it has no store", possible_host?))
+            unknown.push(member.as_str());
         }
     }
-
-    /// Says so if the founder expects more members.
-    fn missing_members(&self, members: &[NodeId]) -> Option<String> {
-        let peers = locked(&self.peers);
-        let founders =
-            members.iter().filter_map(|member| peers.origin(member)).filter(|origin| origin.is_founder);
-        let own = self.settings.is_founder.then_some(self.settings.founding_members as u64);
-        let expected = founders.map(|origin| origin.founding_members).chain(own).max()?;
-        let known = members.len() as u64;
-        (1..expected).contains(&known).then(|| {
-            format!("the founder has no seeds, and knows {known} of the {expected} members of `expect` or CLUSTERLUCK_EXPECT: the others may have a store")
-        })
-    }
-
-    /// A member that has not answered that it has no store.
-    fn possible_host(&self) -> Option<NodeId> {
-        let (members, peers) = (self.context.topology.members(), locked(&self.peers));
-        members.into_iter().find(|member| match peers.standing(member) {
-            Some(Standing::Open(heartbeat)) => heartbeat.store.is_some(),
-            Some(Standing::Closed { has_files }) => *has_files,
-            None => *member != self.context.me,
-        })
-    }
-
-    /// Why the members do not have exactly one founder. Two founders would each hear that the other has no store.
-    fn founder_mistake(&self) -> Option<String> {
-        let members = self.context.topology.members();
-        let (me, peers) = (&self.context.me, locked(&self.peers));
-        let mut founders = BTreeSet::from_iter(self.settings.is_founder.then_some(me));
-        let mut named = BTreeMap::from_iter(self.settings.named_founder.as_ref().map(|named| (me, named)));
-        let mut unknown = Vec::new();
-        for member in members.iter().filter(|member| *member != me) {
-            if let Some(origin) = peers.origin(member) {
-                founders.extend(origin.is_founder.then_some(member));
-                named.extend(origin.named.as_ref().map(|named| (member, named)));
-            } else {
-                unknown.push(member.as_str());
-            }
-        }
-        match founders.len() {
-            1 => None,
-            // It has not opened the store yet, or runs an earlier release.
-            0 if named.values().any(|named| unknown.contains(&named.id.as_str())) => None,
-            0 if named.is_empty() => Some(UNNAMED.to_owned()),
-            0 => Some(format!("no member is its founder{}", describe(&named))),
-            _ => Some(format!("each of {} is configured as its founder{}", list(founders), describe(&named))),
-        }
+    match founders.len() {
+        1 => None,
+        // It has not opened the store yet, or runs an earlier release.
+        0 if named.values().any(|named| unknown.contains(&named.id.as_str())) => None,
+        0 if named.is_empty() => Some(UNNAMED.to_owned()),
+        0 => Some(format!("no member is its founder{}", describe(&named))),
+        _ => Some(format!("each of {} is configured as its founder{}", list(founders), describe(&named))),
     }
 }
 

@@ -8,120 +8,117 @@ use netkernel::host::{self, Limit};
 use netkernel::{NodeId, Responder};
 use tokio::time::Instant;
 
-use super::Node;
 use super::peers::SILENCE;
 use super::shard::{RETRY, Shard};
+use super::{Node, configuration, shapes};
 use crate::disk::Broken;
 use crate::error::{Error, SplitError};
 use crate::format::{Answer, Flag, Request, Route, SHARDS_MAX, ShardId, SplitStatus, encode, rows};
 use crate::settings::depth_for;
 use crate::sync::locked;
 
-impl Node {
-    /// Has the leader of a shard begin its split from this depth, unless the shard is beyond that.
-    pub(crate) async fn split(&self, shard: ShardId, depth: u8, within: Duration) -> Result<(), SplitError> {
-        self.ask_leader(shard, |store| Request::Split { store, shard, depth }, Instant::now() + within).await
-    }
+/// Has the leader of a shard begin its split from this depth, unless the shard is beyond that.
+pub(crate) async fn request_split(
+    node: &Node,
+    shard: ShardId,
+    depth: u8,
+    within: Duration,
+) -> Result<(), SplitError> {
+    ask_leader(node, shard, |store| Request::Split { store, shard, depth }, Instant::now() + within).await
+}
 
-    /// Has every shard commit a flag.
-    pub(crate) async fn set_flag(
-        &self,
-        flag: Flag,
-        is_set: bool,
-        within: Duration,
-    ) -> Result<(), SplitError> {
-        let (deadline, mut done) = (Instant::now() + within, Vec::new());
-        let map = || self.map().ok_or_else(|| Error::unavailable(NO_STORE));
-        // A child that is born meanwhile may have inherited the old choice.
-        while let Some(Route { shard, .. }) = map()?.routes().find(|route| !done.contains(&route.shard)) {
-            self.ask_leader(shard, |store| Request::SetFlag { store, shard, flag, is_set }, deadline).await?;
-            done.push(shard);
-        }
-        Ok(())
+/// Has every shard commit a flag.
+pub(crate) async fn set_flag(
+    node: &Node,
+    flag: Flag,
+    is_set: bool,
+    within: Duration,
+) -> Result<(), SplitError> {
+    let (deadline, mut done) = (Instant::now() + within, Vec::new());
+    let map = || node.map().ok_or_else(|| Error::unavailable(NO_STORE));
+    // A child that is born meanwhile may have inherited the old choice.
+    while let Some(Route { shard, .. }) = map()?.routes().find(|route| !done.contains(&route.shard)) {
+        ask_leader(node, shard, |store| Request::SetFlag { store, shard, flag, is_set }, deadline).await?;
+        done.push(shard);
     }
+    Ok(())
+}
 
-    pub(super) async fn ask_leader(
-        &self,
-        shard: ShardId,
-        request: impl Fn(u64) -> Request,
-        deadline: Instant,
-    ) -> Result<(), SplitError> {
-        let map = self.map().ok_or_else(|| Error::unavailable(NO_STORE))?;
-        let unknown = (!map.contains(shard)).then(|| "the store has no such shard".to_owned());
-        if let Some(reason) = unknown.or_else(|| self.version_obstacle()) {
-            return Err(SplitError::Refused { shard, reason });
-        }
-        loop {
-            let leader = locked(&self.peers).leader(shard);
-            let answer = match leader {
-                Some(leader) => {
-                    self.ask::<Option<String>>(&leader.node, &request(map.store().id), SILENCE).await
-                }
-                None => Err(Error::unavailable(format_args!("shard {shard} has no leader"))),
-            };
-            match answer {
-                Ok(refusal) => {
-                    return refusal.map_or(Ok(()), |reason| Err(SplitError::Refused { shard, reason }));
-                }
-                Err(error) if Instant::now() >= deadline => return Err(error.into()),
-                Err(_) => tokio::time::sleep(RETRY).await,
-            }
-        }
+pub(super) async fn ask_leader(
+    node: &Node,
+    shard: ShardId,
+    request: impl Fn(u64) -> Request,
+    deadline: Instant,
+) -> Result<(), SplitError> {
+    let map = node.map().ok_or_else(|| Error::unavailable(NO_STORE))?;
+    let unknown = (!map.contains(shard)).then(|| "the store has no such shard".to_owned());
+    if let Some(reason) = unknown.or_else(|| version_obstacle(node)) {
+        return Err(SplitError::Refused { shard, reason });
     }
-
-    /// Answers [`Request::Split`].
-    pub(super) fn begin_split(&self, number: ShardId, depth: u8) -> Answer {
-        let Some((route, shard)) = self.shard(number).and_then(|shard| Some((shard.serving()?.1, shard)))
-        else {
-            return Answer::retry(format_args!("`{}` does not lead shard {number}", self.context.me));
+    loop {
+        let leader = locked(&node.peers).leader(shard);
+        let answer = match leader {
+            Some(leader) => node.ask::<Option<String>>(&leader.node, &request(map.store().id), SILENCE).await,
+            None => Err(Error::unavailable(format_args!("shard {shard} has no leader"))),
         };
-        let obstacle = (route.depth <= depth).then(|| shard.split_obstacle(self, route)).flatten();
-        if route.depth <= depth && obstacle.is_none() {
-            locked(&shard.split).get_or_insert_default().obstacle = None;
-            self.news.notify_one();
-            shard.split_wanted.notify_one();
+        match answer {
+            Ok(refusal) => {
+                return refusal.map_or(Ok(()), |reason| Err(SplitError::Refused { shard, reason }));
+            }
+            Err(error) if Instant::now() >= deadline => return Err(error.into()),
+            Err(_) => tokio::time::sleep(RETRY).await,
         }
-        Answer::done(&obstacle)
     }
+}
 
-    /// Answers [`Request::SetFlag`].
-    pub(super) async fn commit_flag(
-        self: Arc<Self>,
-        number: ShardId,
-        (flag, is_set): (Flag, bool),
-        responder: Responder,
-    ) {
-        let shard = self.shard(number).filter(|shard| shard.serving().is_some());
-        let was_growing =
-            |shard: &Arc<Shard>| shard.read_row::<()>(&rows::GROWS).is_ok_and(|row| row.is_some());
-        let write = match flag {
-            Flag::Grows if !is_set && shard.as_ref().is_some_and(was_growing) => {
-                (rows::GROWS, Some(rows::STOPPED))
-            }
-            Flag::Grows => (rows::GROWS, is_set.then(Bytes::new)),
-            Flag::ReadOnly => (rows::READ_ONLY, is_set.then(Bytes::new)),
-        };
-        let write = encode(&[write].as_slice());
-        match shard.and_then(|shard| Some((shard.replica.leading()?, shard))) {
-            Some((term, shard)) if shard.replica.propose(term, write).await.is_ok() => {
-                self.news.notify_one();
-                Answer::done(&None::<String>)
-            }
-            _ => Answer::retry(format_args!("`{}` does not lead shard {number}", self.context.me)),
-        }
-        .send(responder);
+/// Answers [`Request::Split`].
+pub(super) fn begin_split(node: &Node, number: ShardId, depth: u8) -> Answer {
+    let Some((route, shard)) = node.shard(number).and_then(|shard| Some((shard.serving()?.1, shard))) else {
+        return Answer::retry(format_args!("`{}` does not lead shard {number}", node.context.me));
+    };
+    let obstacle = (route.depth <= depth).then(|| shard.split_obstacle(node, route)).flatten();
+    if route.depth <= depth && obstacle.is_none() {
+        locked(&shard.split).get_or_insert_default().obstacle = None;
+        node.news.notify_one();
+        shard.split_wanted.notify_one();
     }
+    Answer::done(&obstacle)
+}
 
-    /// A member of release 0.1.3 would send to the shards as they were founded.
-    fn version_obstacle(&self) -> Option<String> {
-        let outdated = self.below(SPLIT_VERSION, self.disk.store()?, &locked(&self.peers));
-        let names = Vec::from_iter(outdated.iter().map(|node| format!("`{node}`"))).join(", ");
-        match outdated.is_empty() {
-            true => (self.disk.version() < SPLIT_VERSION).then(|| VERSION_RISES.to_owned()),
-            false => {
-                Some(format!("these members run an earlier release, hold the version or are down: {names}"))
-            }
+/// Answers [`Request::SetFlag`].
+pub(super) async fn commit_flag(
+    node: Arc<Node>,
+    number: ShardId,
+    (flag, is_set): (Flag, bool),
+    responder: Responder,
+) {
+    let shard = node.shard(number).filter(|shard| shard.serving().is_some());
+    let was_growing = |shard: &Arc<Shard>| shard.read_row::<()>(&rows::GROWS).is_ok_and(|row| row.is_some());
+    let write = match flag {
+        Flag::Grows if !is_set && shard.as_ref().is_some_and(was_growing) => {
+            (rows::GROWS, Some(rows::STOPPED))
         }
+        Flag::Grows => (rows::GROWS, is_set.then(Bytes::new)),
+        Flag::ReadOnly => (rows::READ_ONLY, is_set.then(Bytes::new)),
+    };
+    let write = encode(&[write].as_slice());
+    match shard.and_then(|shard| Some((shard.replica.leading()?, shard))) {
+        Some((term, shard)) if shard.replica.propose(term, write).await.is_ok() => {
+            node.news.notify_one();
+            Answer::done(&None::<String>)
+        }
+        _ => Answer::retry(format_args!("`{}` does not lead shard {number}", node.context.me)),
+    }
+    .send(responder);
+}
+
+/// A member of release 0.1.3 would send to the shards as they were founded.
+fn version_obstacle(node: &Node) -> Option<String> {
+    let outdated = configuration::below(node, SPLIT_VERSION, node.disk.store()?, &locked(&node.peers));
+    let names = Vec::from_iter(outdated.iter().map(|member| format!("`{member}`"))).join(", ");
+    match outdated.is_empty() {
+        true => (node.disk.version() < SPLIT_VERSION).then(|| VERSION_RISES.to_owned()),
+        false => Some(format!("these members run an earlier release, hold the version or are down: {names}")),
     }
 }
 
@@ -190,7 +187,7 @@ impl Shard {
             Some("its application does not support that".to_owned())
         } else if route.child().is_none() {
             Some(format!("it has one of {SHARDS_MAX} parts of the keys, and no shard can have less"))
-        } else if let Some(obstacle) = node.version_obstacle() {
+        } else if let Some(obstacle) = version_obstacle(node) {
             Some(obstacle)
         } else if self.read_row(&rows::VERSION).ok()? < Some(SPLIT_VERSION) {
             Some(VERSION_RISES.to_owned())
@@ -206,7 +203,7 @@ impl Shard {
             return Some(node.context.me.clone());
         }
         let copies = node.layout.borrow().copies(self.store);
-        let preferences = node.preferences(self.store, child.shard);
+        let preferences = shapes::preferences(node, self.store, child.shard);
         let mut voters = preferences.get(usize::from(child.shard))?.iter().take(copies.into());
         let peers = locked(&node.peers);
         voters.find(|voter| peers.room_mib(voter).is_some_and(|room| u64::from(room) < bytes >> 20)).cloned()

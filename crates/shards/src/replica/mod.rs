@@ -1,4 +1,7 @@
 //! The open store on one node: its replicas, and its view of the other nodes.
+//!
+//! [`Node`] starts the tasks and passes each request on. Each module has one subject, and keeps what it knows in a type with private fields,
+//! such as [`Replicas`], [`Peers`] or [`Rivals`]. So only that module can change it.
 
 mod archiving;
 mod audit;
@@ -15,17 +18,18 @@ mod moves;
 mod peers;
 mod placement;
 mod recovery;
+mod replicas;
 mod report;
 mod rivals;
 mod serving;
 mod shapes;
 mod shard;
 mod split;
+mod staging;
 mod survey;
 mod transport;
 mod upkeep;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -38,24 +42,34 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 use self::archiving::Archiving;
+pub(crate) use self::archiving::{archive_now, describe_archive, switch_archive};
 use self::audit::Audits;
+use self::configuration::Configuration;
+pub(crate) use self::configuration::set_factor;
+pub(crate) use self::growth::{request_split, set_flag};
+pub(crate) use self::heartbeat::hear;
 use self::peers::Peers;
 use self::placement::Layout;
 pub use self::recovery::Recovery;
-pub(crate) use self::recovery::has_quorum;
+pub(crate) use self::recovery::{has_quorum, recover};
+use self::replicas::{Hosting, Replicas};
+pub(crate) use self::report::{members_with, status};
 use self::rivals::Rivals;
+use self::shapes::KnownLineage;
 use self::shard::Shard;
 use self::upkeep::FullPeers;
+pub(crate) use self::upkeep::describe_disk;
 use crate::archive::layout::GroupId;
 use crate::clock::Clock;
 use crate::disk::{Broken, Disk, Machine};
 use crate::error::Error;
 use crate::format::{
-    Answer, Factor, Greeting, Lineage, Map, Request, SHARDS_MAX, ShardId, encode, server_name,
+    Answer, Greeting, Lineage, Map, Request, SHARDS_MAX, ShardId, ShardMap, encode, server_name,
 };
 use crate::leader::{Application, Rounds};
 use crate::router::{self, Router};
 use crate::settings::{Rule, Settings, Topology};
+use crate::stamps::Stamps;
 use crate::status::Problem;
 use crate::sync::locked;
 
@@ -74,13 +88,11 @@ pub(crate) struct Node {
     disk: Arc<Disk>,
     layer: ServerName,
     tasks: Tasks,
-    shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
-    /// Held while a replica is created or deleted.
-    hosting: tokio::sync::Mutex<()>,
+    replicas: Replicas,
     peers: Mutex<Peers>,
     rivals: Rivals,
     audits: Audits,
-    full_peers: Mutex<FullPeers>,
+    full_peers: FullPeers,
     clock: Arc<Clock>,
     rounds: Arc<Rounds>,
     /// Shared, so that an unreachable node is logged once and not once for each shard.
@@ -89,18 +101,14 @@ pub(crate) struct Node {
     layout: watch::Sender<Arc<Layout>>,
     /// Something has changed that the other nodes should hear at once.
     news: Notify,
-    /// The newest replication factor that an operator is known to have set.
-    factor: Mutex<Option<Factor>>,
-    lineage: Mutex<Lineage>,
+    configuration: Configuration,
+    lineage: KnownLineage,
     /// That, or what the leaders say about their splits, may have changed.
     reshaped: Notify,
     /// Held while a shard that this node leads splits.
     splitting: tokio::sync::Mutex<()>,
-    is_upgrading: AtomicBool,
     is_stopping: AtomicBool,
     is_restored: AtomicBool,
-    /// It has got its store from another node since it opened its files.
-    has_joined: AtomicBool,
     pages_staged: AtomicU64,
     archiving: Archiving,
 }
@@ -119,25 +127,22 @@ impl Node {
             disk,
             layer: server_name(),
             tasks,
-            shards: Mutex::default(),
-            hosting: tokio::sync::Mutex::new(()),
+            replicas: Replicas::default(),
             peers: Mutex::default(),
             rivals: Rivals::default(),
             audits: Audits::default(),
-            full_peers: Mutex::default(),
+            full_peers: FullPeers::default(),
             clock: Arc::default(),
             rounds: Arc::default(),
             outages: Outages::new("the durable store"),
             layout: watch::Sender::new(Arc::default()),
             news: Notify::new(),
-            factor: Mutex::default(),
-            lineage: Mutex::default(),
+            configuration: Configuration::default(),
+            lineage: KnownLineage::default(),
             reshaped: Notify::new(),
             splitting: tokio::sync::Mutex::new(()),
-            is_upgrading: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             is_restored: AtomicBool::new(false),
-            has_joined: AtomicBool::new(false),
             pages_staged: AtomicU64::new(0),
             archiving: Archiving::default(),
         });
@@ -145,25 +150,25 @@ impl Node {
         let unfinished = node.tasks.guard();
         node.tasks.spawn(Arc::clone(&node.disk.journal).run());
         // The supervisor finds the failure.
-        let _broken = node.load_rivals().await;
+        let _broken = rivals::load(&node).await;
         for machine in machines {
             // The supervisor finds the failure.
-            let _broken = node.start_replica(machine).await;
+            let _broken = Hosting::begin(&node).await.start(machine).await;
         }
         // Its first answer to a peer then has all that its replicas prove.
-        let _broken = node.follow_shapes();
+        let _broken = shapes::follow(&node);
         node.spawn(checkpoints::run(Arc::clone(&node)));
-        node.spawn(Arc::clone(&node).watch_room());
-        node.spawn(Arc::clone(&node).scrub());
-        node.spawn(Arc::clone(&node).merge_files());
-        node.spawn(Arc::clone(&node).free_replicas());
-        node.spawn(Arc::clone(&node).return_space());
+        node.spawn(upkeep::watch_room(Arc::clone(&node)));
+        node.spawn(upkeep::scrub(Arc::clone(&node)));
+        node.spawn(upkeep::merge_files(Arc::clone(&node)));
+        node.spawn(upkeep::free_replicas(Arc::clone(&node)));
+        node.spawn(upkeep::return_space(Arc::clone(&node)));
         node.tasks.spawn(heartbeat::run(Arc::clone(&node)));
         node.tasks.spawn(heartbeat::follow_sessions(Arc::clone(&node)));
-        node.spawn(Arc::clone(&node).hash_marked_rows());
-        node.tasks.spawn(Arc::clone(&node).audit_periodically());
-        node.spawn(Arc::clone(&node).store_rivals());
-        node.spawn(Arc::clone(&node).watch_archive());
+        node.spawn(audit::hash_marked_rows(Arc::clone(&node)));
+        node.tasks.spawn(audit::run(Arc::clone(&node)));
+        node.spawn(rivals::store_changes(Arc::clone(&node)));
+        node.spawn(archiving::watch_archive(Arc::clone(&node)));
         unfinished.disarm();
         node
     }
@@ -198,10 +203,7 @@ impl Node {
 
     pub(crate) async fn stop(self: Arc<Self>) {
         self.tasks.end().await;
-        let shards = std::mem::take(&mut *locked(&self.shards));
-        for shard in shards.into_values() {
-            shard.stop().await;
-        }
+        self.replicas.stop().await;
         let health = self.disk.health.clone();
         let _broken = health.blocking(move || self.disk.close()).await;
     }
@@ -211,19 +213,19 @@ impl Node {
         let (own, from) = (self.disk.store(), &peer.node.id);
         match request {
             Request::Hello(heartbeat) => {
-                self.hear(from, heartbeat, postcard::from_bytes(rest).ok());
-                let (mut heartbeat, trailer, splits, origin) = self.heartbeat();
+                hear(self, from, heartbeat, postcard::from_bytes(rest).ok());
+                let (mut heartbeat, trailer, splits, origin) = heartbeat::own(self);
                 heartbeat.folders_seen = locked(&self.disk.seen).folders(from);
-                let archive = self.archive_record();
+                let archive = archiving::known_record(self);
                 Answer::done(&(Greeting::Open(heartbeat), trailer, splits, origin, archive)).send(responder);
             }
             Request::Room { is_full } => {
-                self.hear_room(from, is_full);
+                upkeep::hear_room(self, from, is_full);
                 Answer::done(&()).send(responder);
             }
             // A retry finds the store that serves, unless its caller belongs to this one.
-            Request::Map | Request::Lead { .. } | Request::LeadAt { .. } if self.rejects_calls() => {
-                Answer::Retry { leader: None, cause: self.rejection() }.send(responder);
+            Request::Map | Request::Lead { .. } | Request::LeadAt { .. } if self.rivals.rejects_calls() => {
+                Answer::Retry { leader: None, cause: rivals::rejection(self) }.send(responder);
             }
             Request::Map => match self.map() {
                 Some(map) => {
@@ -233,7 +235,7 @@ impl Node {
                 }
                 None => Answer::retry(format_args!(
                     "the durable store is not founded: {}",
-                    self.founding_waits_for()
+                    founding::waits_for(self)
                 )),
             }
             .send(responder),
@@ -248,30 +250,34 @@ impl Node {
                     .send(responder);
             }
             Request::SetFactor { store, copies } => match own.is_some_and(|own| own.id == store) {
-                true => self.spawn(Arc::clone(self).commit_factor(copies, responder)),
+                true => self.spawn(configuration::commit_factor(Arc::clone(self), copies, responder)),
                 false => Answer::retry("it is not part of this durable store").send(responder),
             },
-            Request::RecordArchive(record) => self.spawn(Arc::clone(self).commit_archive(record, responder)),
+            Request::RecordArchive(record) => {
+                self.spawn(archiving::commit_archive(Arc::clone(self), record, responder));
+            }
             Request::RenewImage { store, shard, generation, base } => {
-                self.renew_image(GroupId { store, shard, generation }, base);
+                archiving::renew_image(self, GroupId { store, shard, generation }, base);
                 Answer::done(&()).send(responder);
             }
-            Request::Lead { shard, .. } => self.lead((shard, None), peer.role, rest, responder),
+            Request::Lead { shard, .. } => forwarding::lead(self, (shard, None), peer.role, rest, responder),
             Request::LeadAt { shard, depth, stamp, .. } => {
                 if self.settings.rules.keep(Rule::StampRequests) {
                     self.stamps().hear(stamp);
                 }
-                self.lead((shard, depth), peer.role, rest, responder);
+                forwarding::lead(self, (shard, depth), peer.role, rest, responder);
             }
-            Request::Split { shard, depth, .. } => self.begin_split(shard, depth).send(responder),
+            Request::Split { shard, depth, .. } => growth::begin_split(self, shard, depth).send(responder),
             Request::SetFlag { shard, flag, is_set, .. } => {
-                self.tasks.spawn(Arc::clone(self).commit_flag(shard, (flag, is_set), responder));
+                self.tasks.spawn(growth::commit_flag(Arc::clone(self), shard, (flag, is_set), responder));
             }
             // Pages of snapshots would pile up.
             Request::Replica { .. } if self.disk.pressure().is_stalled => {
                 Answer::retry(format_args!("the disk of `{}` has stalled", self.context.me)).send(responder);
             }
-            Request::Replica { shard, request, .. } => self.replicate(from, shard, request, responder),
+            Request::Replica { shard, request, .. } => {
+                hosting::replicate(self, from, shard, request, responder);
+            }
         }
     }
 
@@ -287,11 +293,29 @@ impl Node {
     }
 
     fn shard(&self, shard: ShardId) -> Option<Arc<Shard>> {
-        locked(&self.shards).get(&shard).cloned()
+        self.replicas.get(shard)
     }
 
     fn shards(&self) -> Vec<Arc<Shard>> {
-        locked(&self.shards).values().cloned().collect()
+        self.replicas.all()
+    }
+
+    /// The shards that are known to be open. `None` while this node knows no store.
+    fn map(&self) -> Option<ShardMap> {
+        let store = self.disk.store()?;
+        Some(self.lineage.map(store))
+    }
+
+    fn lineage(&self) -> Lineage {
+        self.lineage.get()
+    }
+
+    fn numbers(&self) -> impl Iterator<Item = ShardId> + use<> {
+        self.map().into_iter().flat_map(|map| map.routes()).map(|route| route.shard)
+    }
+
+    fn stamps(&self) -> &Arc<Stamps> {
+        &self.context.router.stamps
     }
 
     /// A task that finds the disk broken just ends: the supervisor stops the node.

@@ -4,7 +4,7 @@
 //! of which no complete copy is left takes its rows from an ancestor that has not deleted them yet. A split that
 //! no survivor knows is undone: see [`Lineage`].
 
-mod refounding;
+pub(super) mod refounding;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,123 +51,118 @@ struct Source<'a> {
     shape: Option<Shape>,
 }
 
-impl Node {
-    pub(crate) async fn recover(&self, is_dry_run: bool) -> Result<Vec<Recovery>, Error> {
-        let store =
-            self.disk.store().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
-        let (hosts, hosted, mut lineage) =
-            (self.hosts()?, self.hosted_anywhere(), self.claimed_lineage(store));
-        let mut all = BTreeMap::new();
-        for shard in 0..SHARDS_MAX {
-            if hosted.contains(&shard) || lineage.map(store).contains(shard) {
-                let remains = self.find_remains(store, shard, &hosts).await?;
-                remains.add_to(&mut lineage, store, shard);
-                all.insert(shard, remains);
-            }
+pub(crate) async fn recover(node: &Node, is_dry_run: bool) -> Result<Vec<Recovery>, Error> {
+    let store = node.disk.store().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
+    let (hosts, hosted, mut lineage) = (hosts(node)?, hosted_anywhere(node), claimed_lineage(node, store));
+    let mut all = BTreeMap::new();
+    for shard in 0..SHARDS_MAX {
+        if hosted.contains(&shard) || lineage.map(store).contains(shard) {
+            let remains = find_remains(node, store, shard, &hosts).await?;
+            remains.add_to(&mut lineage, store, shard);
+            all.insert(shard, remains);
         }
-        let known = all.values().flat_map(Remains::generations);
-        let generation =
-            generation_above(known.chain((0..SHARDS_MAX).map(|shard| lineage.generation_of(shard))));
-        let (nothing, mut recoveries) = (Remains::default(), Vec::new());
-        // Children come first, because a recovered ancestor deletes their rows.
-        for route in Vec::from_iter(lineage.map(store).routes()).into_iter().rev() {
-            let remains = all.get(&route.shard).unwrap_or(&nothing);
-            let parent = store.parent(route.shard).and_then(|parent| all.get(&parent));
-            let is_replaced = most_advanced(&remains.survivors)
-                .is_some_and(|(_, best)| best.generation < lineage.generation_of(route.shard));
-            if remains.has_quorum() && !is_replaced && !remains.is_stranded(parent) {
-                continue;
-            }
-            let source = choose_source(store, route.shard, &all);
-            if !is_dry_run {
-                self.found_again(store, (route, generation), remains, source).await?;
-            }
-            let survivor = source.map(|source| source.node.clone());
-            recoveries.insert(0, Recovery { shard: route.shard, survivor });
+    }
+    let known = all.values().flat_map(Remains::generations);
+    let generation = generation_above(known.chain((0..SHARDS_MAX).map(|shard| lineage.generation_of(shard))));
+    let (nothing, mut recoveries) = (Remains::default(), Vec::new());
+    // Children come first, because a recovered ancestor deletes their rows.
+    for route in Vec::from_iter(lineage.map(store).routes()).into_iter().rev() {
+        let remains = all.get(&route.shard).unwrap_or(&nothing);
+        let parent = store.parent(route.shard).and_then(|parent| all.get(&parent));
+        let is_replaced = most_advanced(&remains.survivors)
+            .is_some_and(|(_, best)| best.generation < lineage.generation_of(route.shard));
+        if remains.has_quorum() && !is_replaced && !remains.is_stranded(parent) {
+            continue;
         }
-        Ok(recoveries)
-    }
-
-    /// With the splits that a leader has decided, although their children are not known to be open.
-    fn claimed_lineage(&self, store: StoreInfo) -> Lineage {
-        let (mut lineage, peers) = (self.lineage(), locked(&self.peers));
-        for shard in 0..SHARDS_MAX {
-            if let Some(((claim, _), led)) = peers.claim(shard).zip(peers.led(shard)) {
-                lineage.add(store, (shard, claim.leader.generation), led.shape.settled());
-            }
+        let source = choose_source(store, route.shard, &all);
+        if !is_dry_run {
+            found_again(node, store, (route, generation), remains, source).await?;
         }
-        lineage
+        let survivor = source.map(|source| source.node.clone());
+        recoveries.insert(0, Recovery { shard: route.shard, survivor });
     }
+    Ok(recoveries)
+}
 
-    async fn find_remains<'a>(
-        &self,
-        store: StoreInfo,
-        shard: ShardId,
-        hosts: &'a [NodeId],
-    ) -> Result<Remains<'a>, Error> {
-        let describe = Request::Replica { store: store.id, shard, request: ReplicaRequest::Describe };
-        let mut remains = Remains::default();
-        for host in hosts {
-            let (survivor, Trailer(doubt), Trailer(shapes)): Description =
-                self.ask(host, &describe, WITHIN).await.map_err(|_| silent(host))?;
-            let Some(survivor) = survivor else { continue };
-            remains.doubting.extend(doubt.flatten().map(|doubt| (survivor.id, doubt)));
-            remains.shapes.extend(shapes.flatten().map(|shapes| (survivor.id, shapes)));
-            remains.survivors.insert(host, survivor);
+/// With the splits that a leader has decided, although their children are not known to be open.
+fn claimed_lineage(node: &Node, store: StoreInfo) -> Lineage {
+    let (mut lineage, peers) = (node.lineage(), locked(&node.peers));
+    for shard in 0..SHARDS_MAX {
+        if let Some(((claim, _), led)) = peers.claim(shard).zip(peers.led(shard)) {
+            lineage.add(store, (shard, claim.leader.generation), led.shape.settled());
         }
-        Ok(remains)
     }
+    lineage
+}
 
-    async fn found_again(
-        &self,
-        store: StoreInfo,
-        (Route { shard, depth, .. }, generation): (Route, u64),
-        remains: &Remains<'_>,
-        source: Option<Source<'_>>,
-    ) -> Result<(), Error> {
-        let request = |request| Request::Replica { store: store.id, shard, request };
-        if let Some(Source { shard: ancestor, node, survivor, .. }) =
-            source.filter(|source| source.shard != shard)
-        {
-            let inherit = ReplicaRequest::Inherit { ancestor, from: survivor.id, generation, depth };
-            return self.ask(node, &request(inherit), COPIED_WITHIN).await;
+async fn find_remains<'a>(
+    node: &Node,
+    store: StoreInfo,
+    shard: ShardId,
+    hosts: &'a [NodeId],
+) -> Result<Remains<'a>, Error> {
+    let describe = Request::Replica { store: store.id, shard, request: ReplicaRequest::Describe };
+    let mut remains = Remains::default();
+    for host in hosts {
+        let (survivor, Trailer(doubt), Trailer(shapes)): Description =
+            node.ask(host, &describe, WITHIN).await.map_err(|_| silent(host))?;
+        let Some(survivor) = survivor else { continue };
+        remains.doubting.extend(doubt.flatten().map(|doubt| (survivor.id, doubt)));
+        remains.shapes.extend(shapes.flatten().map(|shapes| (survivor.id, shapes)));
+        remains.survivors.insert(host, survivor);
+    }
+    Ok(remains)
+}
+
+async fn found_again(
+    node: &Node,
+    store: StoreInfo,
+    (Route { shard, depth, .. }, generation): (Route, u64),
+    remains: &Remains<'_>,
+    source: Option<Source<'_>>,
+) -> Result<(), Error> {
+    let request = |request| Request::Replica { store: store.id, shard, request };
+    if let Some(Source { shard: ancestor, node: member, survivor, .. }) =
+        source.filter(|source| source.shard != shard)
+    {
+        let inherit = ReplicaRequest::Inherit { ancestor, from: survivor.id, generation, depth };
+        return node.ask(member, &request(inherit), COPIED_WITHIN).await;
+    }
+    let (member, from) = most_advanced(&remains.survivors)
+        .map_or((&node.context.me, None), |(member, best)| (member, Some(best.id)));
+    let refound = match depth > store.depth() {
+        true => ReplicaRequest::RefoundAt { from, generation, depth },
+        false => ReplicaRequest::Refound { from, generation },
+    };
+    node.ask(member, &request(refound), WITHIN).await
+}
+
+fn hosted_anywhere(node: &Node) -> BTreeSet<ShardId> {
+    let own = Vec::from_iter(node.shards().iter().map(|shard| shard.number));
+    let peers = locked(&node.peers);
+    peers.open().flat_map(|(_, peer)| &peer.replicas).map(|hosted| hosted.shard).chain(own).collect()
+}
+
+/// The members that may have replicas. Recovery must hear all of them, because a silent one may hold the newest writes.
+pub(super) fn hosts(node: &Node) -> Result<Vec<NodeId>, Error> {
+    let (members, peers, mut hosts) = (node.context.topology.members(), locked(&node.peers), Vec::new());
+    for member in members {
+        match peers.standing(&member) {
+            _ if member == node.context.me => hosts.push(member),
+            Some(Standing::Open(heartbeat)) if heartbeat.store == node.disk.store() => hosts.push(member),
+            Some(Standing::Open(_) | Standing::Closed { has_files: false }) => {}
+            // It answers only if its files are damaged.
+            Some(Standing::Closed { has_files: true }) => hosts.push(member),
+            None => return Err(silent(&member)),
         }
-        let (node, from) = most_advanced(&remains.survivors)
-            .map_or((&self.context.me, None), |(node, best)| (node, Some(best.id)));
-        let refound = match depth > store.depth() {
-            true => ReplicaRequest::RefoundAt { from, generation, depth },
-            false => ReplicaRequest::Refound { from, generation },
-        };
-        self.ask(node, &request(refound), WITHIN).await
     }
+    Ok(hosts)
+}
 
-    fn hosted_anywhere(&self) -> BTreeSet<ShardId> {
-        let own = Vec::from_iter(self.shards().iter().map(|shard| shard.number));
-        let peers = locked(&self.peers);
-        peers.open().flat_map(|(_, peer)| &peer.replicas).map(|hosted| hosted.shard).chain(own).collect()
-    }
-
-    /// The members that may have replicas. Recovery must hear all of them, because a silent one may hold the newest writes.
-    pub(super) fn hosts(&self) -> Result<Vec<NodeId>, Error> {
-        let (members, peers, mut hosts) = (self.context.topology.members(), locked(&self.peers), Vec::new());
-        for member in members {
-            match peers.standing(&member) {
-                _ if member == self.context.me => hosts.push(member),
-                Some(Standing::Open(heartbeat)) if heartbeat.store == self.disk.store() => hosts.push(member),
-                Some(Standing::Open(_) | Standing::Closed { has_files: false }) => {}
-                // It answers only if its files are damaged.
-                Some(Standing::Closed { has_files: true }) => hosts.push(member),
-                None => return Err(silent(&member)),
-            }
-        }
-        Ok(hosts)
-    }
-
-    pub(super) fn survivor(&self, number: ShardId) -> Option<Survivor> {
-        let shard = self.shard(number)?;
-        let (last, membership) = (shard.machine.log.state().last, shard.replica.status().membership);
-        Some(Survivor { id: shard.replica.id(), generation: shard.generation, last, membership })
-    }
+pub(super) fn survivor(node: &Node, number: ShardId) -> Option<Survivor> {
+    let shard = node.shard(number)?;
+    let (last, membership) = (shard.machine.log.state().last, shard.replica.status().membership);
+    Some(Survivor { id: shard.replica.id(), generation: shard.generation, last, membership })
 }
 
 impl Remains<'_> {

@@ -28,6 +28,8 @@ pub(super) struct Rivals {
     changed: Notify,
     /// Every call reads it.
     rejects_calls: AtomicBool,
+    /// This node has got its store from another node since it opened its files.
+    has_joined: AtomicBool,
 }
 
 /// The content of the file `state.rivals`.
@@ -72,185 +74,189 @@ enum Kept {
     Neither,
 }
 
-impl Node {
+impl Rivals {
     pub(super) fn rejects_calls(&self) -> bool {
-        self.rivals.rejects_calls.load(Ordering::SeqCst)
+        self.rejects_calls.load(Ordering::SeqCst)
     }
 
-    /// The error of a call that this node [rejects](Self::rejects_calls).
-    pub(super) fn rejection(&self) -> Error {
-        let cause = self.rival_problems().into_iter().find_map(|problem| match problem {
-            Problem::TwoStores { reason, remedy, rejects_calls: true } => Some(format!("{reason}; {remedy}")),
-            _ => None,
-        });
-        let cause = cause.as_deref().unwrap_or("is being compared with another");
-        Error::unavailable(format_args!("`{}` rejects calls: the durable store {cause}", self.context.me))
+    /// This node has not founded its store, whatever its settings say.
+    pub(super) fn note_joining(&self) {
+        self.has_joined.store(true, Ordering::Relaxed);
     }
+}
 
-    pub(super) fn rival_problems(&self) -> Vec<Problem> {
-        let rivals = locked(&self.rivals.by_store).clone();
-        if rivals.is_empty() {
-            return Vec::new();
+/// The error of a call that this node [rejects](Rivals::rejects_calls).
+pub(super) fn rejection(node: &Node) -> Error {
+    let cause = problems(node).into_iter().find_map(|problem| match problem {
+        Problem::TwoStores { reason, remedy, rejects_calls: true } => Some(format!("{reason}; {remedy}")),
+        _ => None,
+    });
+    let cause = cause.as_deref().unwrap_or("is being compared with another");
+    Error::unavailable(format_args!("`{}` rejects calls: the durable store {cause}", node.context.me))
+}
+
+pub(super) fn problems(node: &Node) -> Vec<Problem> {
+    let rivals = locked(&node.rivals.by_store).clone();
+    if rivals.is_empty() {
+        return Vec::new();
+    }
+    let own = own_store(node, &rivals);
+    let nodes = rivals.values().flat_map(|rival| rival.nodes.clone()).collect();
+    let mut problems = vec![Problem::OtherStore { nodes }];
+    problems.extend(rivals.values().map(|rival| rival.problem(&own)));
+    problems
+}
+
+/// The end of this node's heartbeat.
+pub(super) fn origin(node: &Node) -> Origin {
+    let rivals = locked(&node.rivals.by_store);
+    let Content { is_restored, is_empty } = content(node, &rivals);
+    Origin {
+        is_founder: is_founder(node),
+        named: node.settings.named_founder.clone().filter(|_| node.disk.store().is_none()),
+        founding_members: node.settings.founding_members as u64,
+        is_restored,
+        is_empty,
+        later_stores: rivals.iter().filter(|(_, rival)| rival.is_later).map(|(id, _)| *id).collect(),
+        rejects_calls: node.rivals.rejects_calls(),
+    }
+}
+
+/// Learns which store a member has. An earlier release sends no `origin`.
+pub(super) fn hear_store(node: &Node, from: &NodeId, heartbeat: &Heartbeat, origin: Option<&Origin>) {
+    let Some(own) = node.disk.store().map(|store| store.id) else { return };
+    let theirs = heartbeat.store.map(|store| store.id);
+    let later_stores = origin.map_or(&[][..], |origin| &origin.later_stores);
+    change(node, |rivals| {
+        for (id, rival) in &mut *rivals {
+            rival.nodes.remove(from);
+            rival.is_later |= theirs == Some(own) && later_stores.contains(id);
+            rival.is_own_restored |= theirs == Some(own) && origin.is_some_and(|origin| origin.is_restored);
         }
-        let own = self.own_store(&rivals);
-        let nodes = rivals.values().flat_map(|rival| rival.nodes.clone()).collect();
-        let mut problems = vec![Problem::OtherStore { nodes }];
-        problems.extend(rivals.values().map(|rival| rival.problem(&own)));
-        problems
-    }
-
-    /// The end of this node's heartbeat.
-    pub(super) fn origin(&self) -> Origin {
-        let rivals = locked(&self.rivals.by_store);
-        let Content { is_restored, is_empty } = self.content(&rivals);
-        Origin {
-            is_founder: self.is_founder(),
-            named: self.settings.named_founder.clone().filter(|_| self.disk.store().is_none()),
-            founding_members: self.settings.founding_members as u64,
-            is_restored,
-            is_empty,
-            later_stores: rivals.iter().filter(|(_, rival)| rival.is_later).map(|(id, _)| *id).collect(),
-            rejects_calls: self.rejects_calls(),
+        let Some(theirs) = theirs.filter(|theirs| *theirs != own) else { return };
+        let folders = locked(&node.disk.seen).folders(from);
+        let had_ours = folders.iter().any(|seen| seen.id != heartbeat.folder.id);
+        let had_theirs = heartbeat.folders_seen.iter().any(|seen| seen.id != node.disk.folder().id);
+        let rival = rivals.entry(theirs).or_default();
+        rival.nodes.insert(from.clone());
+        rival.is_later |= had_ours && origin.is_none_or(|origin| origin.is_founder);
+        rival.is_earlier |= (had_theirs && is_founder(node)) || later_stores.contains(&own);
+        rival.content.is_restored |= origin.is_some_and(|origin| origin.is_restored);
+        if rival.nodes.first() == Some(from) {
+            rival.content.is_empty = origin.is_some_and(|origin| origin.is_empty);
         }
-    }
+    });
+}
 
-    /// Learns which store a member has. An earlier release sends no `origin`.
-    pub(super) fn hear_store(&self, from: &NodeId, heartbeat: &Heartbeat, origin: Option<&Origin>) {
-        let Some(own) = self.disk.store().map(|store| store.id) else { return };
-        let theirs = heartbeat.store.map(|store| store.id);
-        let later_stores = origin.map_or(&[][..], |origin| &origin.later_stores);
-        self.change_rivals(|rivals| {
-            for (id, rival) in &mut *rivals {
-                rival.nodes.remove(from);
-                rival.is_later |= theirs == Some(own) && later_stores.contains(id);
-                rival.is_own_restored |=
-                    theirs == Some(own) && origin.is_some_and(|origin| origin.is_restored);
+/// Forgets the nodes that were removed or have no files. It runs before each heartbeat.
+pub(super) fn review(node: &Node, members: &[NodeId]) {
+    // A node that was removed itself has learnt nothing about the others.
+    if members.contains(&node.context.me) {
+        change(node, |rivals| {
+            for rival in rivals.values_mut() {
+                rival.nodes.retain(|member| members.contains(member) && may_have_files(node, member));
             }
-            let Some(theirs) = theirs.filter(|theirs| *theirs != own) else { return };
-            let folders = locked(&self.disk.seen).folders(from);
-            let had_ours = folders.iter().any(|seen| seen.id != heartbeat.folder.id);
-            let had_theirs = heartbeat.folders_seen.iter().any(|seen| seen.id != self.disk.folder().id);
-            let rival = rivals.entry(theirs).or_default();
-            rival.nodes.insert(from.clone());
-            rival.is_later |= had_ours && origin.is_none_or(|origin| origin.is_founder);
-            rival.is_earlier |= (had_theirs && self.is_founder()) || later_stores.contains(&own);
-            rival.content.is_restored |= origin.is_some_and(|origin| origin.is_restored);
-            if rival.nodes.first() == Some(from) {
-                rival.content.is_empty = origin.is_some_and(|origin| origin.is_empty);
-            }
         });
     }
+    node.context.router.set_rejection(node.rivals.rejects_calls().then(|| rejection(node)));
+}
 
-    /// Forgets the nodes that were removed or have no files. It runs before each heartbeat.
-    pub(super) fn review_rivals(&self, members: &[NodeId]) {
-        // A node that was removed itself has learnt nothing about the others.
-        if members.contains(&self.context.me) {
-            self.change_rivals(|rivals| {
-                for rival in rivals.values_mut() {
-                    rival.nodes.retain(|node| members.contains(node) && self.may_have_files(node));
-                }
-            });
-        }
-        self.context.router.set_rejection(self.rejects_calls().then(|| self.rejection()));
+/// Reads what an earlier process has learnt. The node rejects calls until it has reviewed that.
+pub(super) async fn load(node: &Node) -> Result<(), Broken> {
+    let (path, health) = (node.disk.rivals_file(), node.disk.health.clone());
+    if !storage::exists(&path) {
+        return Ok(());
     }
-
-    /// Reads what an earlier process has learnt. The node rejects calls until it has reviewed that.
-    pub(super) async fn load_rivals(&self) -> Result<(), Broken> {
-        let (path, health) = (self.disk.rivals_file(), self.disk.health.clone());
-        if !storage::exists(&path) {
-            return Ok(());
-        }
-        self.rivals.rejects_calls.store(true, Ordering::SeqCst);
-        let read = move || {
-            let bytes = storage::read(&path).map_err(|error| health.fail(error))?;
-            postcard::from_bytes::<StoredRivals>(&bytes).map_err(|_| {
-                health.fail(format_args!("{} is damaged: delete it while all members are up", path.display()))
-            })
-        };
-        let stored = self.disk.health.blocking(read).await?;
-        if stored.own_store == self.disk.store().map(|store| store.id) {
-            *locked(&self.rivals.by_store) = stored.by_store;
-        }
-        Ok(())
+    node.rivals.rejects_calls.store(true, Ordering::SeqCst);
+    let read = move || {
+        let bytes = storage::read(&path).map_err(|error| health.fail(error))?;
+        postcard::from_bytes::<StoredRivals>(&bytes).map_err(|_| {
+            health.fail(format_args!("{} is damaged: delete it while all members are up", path.display()))
+        })
+    };
+    let stored = node.disk.health.blocking(read).await?;
+    if stored.own_store == node.disk.store().map(|store| store.id) {
+        *locked(&node.rivals.by_store) = stored.by_store;
     }
+    Ok(())
+}
 
-    /// Writes each change to the disk.
-    pub(super) async fn store_rivals(self: Arc<Self>) -> Result<(), Broken> {
-        loop {
-            self.rivals.changed.notified().await;
-            let by_store = locked(&self.rivals.by_store).clone();
-            let stored = StoredRivals { own_store: self.disk.store().map(|store| store.id), by_store };
-            let (path, health) = (self.disk.rivals_file(), self.disk.health.clone());
-            let write = move || {
-                let written = match stored.by_store.is_empty() {
-                    true if storage::exists(&path) => storage::remove(&path),
-                    true => Ok(()),
-                    false => storage::replace(&path, &encode(&stored)),
-                };
-                written.map_err(|error| health.fail(format_args!("{error}: {}", error.source)))
+/// Writes each change to the disk.
+pub(super) async fn store_changes(node: Arc<Node>) -> Result<(), Broken> {
+    loop {
+        node.rivals.changed.notified().await;
+        let by_store = locked(&node.rivals.by_store).clone();
+        let stored = StoredRivals { own_store: node.disk.store().map(|store| store.id), by_store };
+        let (path, health) = (node.disk.rivals_file(), node.disk.health.clone());
+        let write = move || {
+            let written = match stored.by_store.is_empty() {
+                true if storage::exists(&path) => storage::remove(&path),
+                true => Ok(()),
+                false => storage::replace(&path, &encode(&stored)),
             };
-            self.disk.health.blocking(write).await?;
-        }
-    }
-
-    /// Applies a change, and decides whether this node rejects calls. The caller holds no lock.
-    fn change_rivals(&self, change: impl FnOnce(&mut BTreeMap<u64, Rival>)) {
-        let mut rivals = locked(&self.rivals.by_store);
-        let before = rivals.clone();
-        change(&mut rivals);
-        rivals.retain(|_, rival| !rival.nodes.is_empty());
-        let rejects = rivals.values().any(|rival| rival.verdict(&self.own_store(&rivals)).0 != Kept::Own);
-        let was_rejecting = self.rivals.rejects_calls.swap(rejects, Ordering::SeqCst);
-        if *rivals == before && rejects == was_rejecting {
-            return;
-        }
-        drop(rivals);
-        self.rivals.changed.notify_one();
-        self.reshaped.notify_waiters();
-        self.news.notify_one();
-        for problem in self.rival_problems() {
-            if let Problem::TwoStores { reason, remedy, rejects_calls } = problem {
-                tracing::error!(rejects_calls, reason, remedy, "the cluster has two durable stores");
-            }
-        }
-    }
-
-    fn own_store(&self, rivals: &BTreeMap<u64, Rival>) -> Own {
-        let mut hosts = self.context.topology.members();
-        hosts.retain(|member| self.may_have_files(member));
-        let is_own = |member: &&NodeId| {
-            !locked(&self.disk.seen).folders(member).is_empty()
-                && !rivals.values().any(|rival| rival.nodes.contains(*member))
+            written.map_err(|error| health.fail(format_args!("{error}: {}", error.source)))
         };
-        let nodes = BTreeSet::from_iter(hosts.iter().filter(is_own).chain([&self.context.me]).cloned());
-        // A node that was removed has no members.
-        let known = nodes.len() + rivals.values().map(|rival| rival.nodes.len()).sum::<usize>();
-        Own { nodes, content: self.content(rivals), hosts: hosts.len().max(known) }
+        node.disk.health.blocking(write).await?;
     }
+}
 
-    /// It reads rows, and so finds out nothing while there is no other store.
-    fn content(&self, rivals: &BTreeMap<u64, Rival>) -> Content {
-        let Some(store) = self.disk.store().filter(|_| !rivals.is_empty()) else { return Content::default() };
-        let is_restored = rivals.values().any(|rival| rival.is_own_restored);
-        let mut content = Content { is_restored, is_empty: true };
-        for number in self.numbers() {
-            let filled = self.shard(number).filter(|shard| shard.machine.rows.applied_index().is_some());
-            let counters = filled.and_then(|shard| shard.read_row::<Counters>(&rows::COUNTERS).ok());
-            let counters = counters.map(Option::unwrap_or_default);
-            content.is_restored |=
-                counters.is_some_and(|counters| counters.next_number >= store.skipped_numbers());
-            content.is_empty &= counters.is_some_and(|counters| counters.keys == 0);
+/// Applies a change, and decides whether this node rejects calls. The caller holds no lock.
+fn change(node: &Node, change: impl FnOnce(&mut BTreeMap<u64, Rival>)) {
+    let mut rivals = locked(&node.rivals.by_store);
+    let before = rivals.clone();
+    change(&mut rivals);
+    rivals.retain(|_, rival| !rival.nodes.is_empty());
+    let rejects = rivals.values().any(|rival| rival.verdict(&own_store(node, &rivals)).0 != Kept::Own);
+    let was_rejecting = node.rivals.rejects_calls.swap(rejects, Ordering::SeqCst);
+    if *rivals == before && rejects == was_rejecting {
+        return;
+    }
+    drop(rivals);
+    node.rivals.changed.notify_one();
+    node.reshaped.notify_waiters();
+    node.news.notify_one();
+    for problem in problems(node) {
+        if let Problem::TwoStores { reason, remedy, rejects_calls } = problem {
+            tracing::error!(rejects_calls, reason, remedy, "the cluster has two durable stores");
         }
-        content
     }
+}
 
-    fn is_founder(&self) -> bool {
-        self.settings.is_founder && !self.has_joined.load(Ordering::Relaxed)
-    }
+fn own_store(node: &Node, rivals: &BTreeMap<u64, Rival>) -> Own {
+    let mut hosts = node.context.topology.members();
+    hosts.retain(|member| may_have_files(node, member));
+    let is_own = |member: &&NodeId| {
+        !locked(&node.disk.seen).folders(member).is_empty()
+            && !rivals.values().any(|rival| rival.nodes.contains(*member))
+    };
+    let nodes = BTreeSet::from_iter(hosts.iter().filter(is_own).chain([&node.context.me]).cloned());
+    // A node that was removed has no members.
+    let known = nodes.len() + rivals.values().map(|rival| rival.nodes.len()).sum::<usize>();
+    Own { nodes, content: content(node, rivals), hosts: hosts.len().max(known) }
+}
 
-    fn may_have_files(&self, member: &NodeId) -> bool {
-        !matches!(locked(&self.peers).standing(member), Some(Standing::Closed { has_files: false }))
+/// It reads rows, and so finds out nothing while there is no other store.
+fn content(node: &Node, rivals: &BTreeMap<u64, Rival>) -> Content {
+    let Some(store) = node.disk.store().filter(|_| !rivals.is_empty()) else { return Content::default() };
+    let is_restored = rivals.values().any(|rival| rival.is_own_restored);
+    let mut content = Content { is_restored, is_empty: true };
+    for number in node.numbers() {
+        let filled = node.shard(number).filter(|shard| shard.machine.rows.applied_index().is_some());
+        let counters = filled.and_then(|shard| shard.read_row::<Counters>(&rows::COUNTERS).ok());
+        let counters = counters.map(Option::unwrap_or_default);
+        content.is_restored |=
+            counters.is_some_and(|counters| counters.next_number >= store.skipped_numbers());
+        content.is_empty &= counters.is_some_and(|counters| counters.keys == 0);
     }
+    content
+}
+
+fn is_founder(node: &Node) -> bool {
+    node.settings.is_founder && !node.rivals.has_joined.load(Ordering::Relaxed)
+}
+
+fn may_have_files(node: &Node, member: &NodeId) -> bool {
+    !matches!(locked(&node.peers).standing(member), Some(Standing::Closed { has_files: false }))
 }
 
 impl Rival {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use consensus::Term;
 use netkernel::host;
 
-use super::Node;
 use super::shard::{RETRY, Shard};
+use super::{Node, configuration};
 use crate::disk::{Broken, Filter};
 use crate::format::{RECOVERED_GENERATION, Route, Shape, encode, rows};
 use crate::leader::{Leadership, Serving, Voters};
@@ -89,7 +89,8 @@ impl Shard {
         filter: Option<Filter>,
     ) -> Result<Leadership, Broken> {
         let (store, weak) = (self.store, Arc::downgrade(node));
-        let outdated = move || weak.upgrade().map(|node| node.outdated(store, &locked(&node.peers)));
+        let outdated =
+            move || weak.upgrade().map(|node| configuration::outdated(&node, store, &locked(&node.peers)));
         Ok(Leadership {
             store,
             shard: self.number,

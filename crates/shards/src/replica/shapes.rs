@@ -1,88 +1,86 @@
 //! What a node knows about the shards that splits have made, and where their replicas belong.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use netkernel::{NodeId, host};
 
-use super::Node;
 use super::peers::Standing;
 use super::shard::Shard;
+use super::{Node, hosting, recovery};
 use crate::disk::Broken;
 use crate::format::{Led, Lineage, Shape, ShardId, ShardMap, SplitStage, StoreInfo, rows};
 use crate::settings::Preferences;
 use crate::sync::locked;
 
-impl Node {
-    /// The shards that are known to be open. `None` while this node knows no store.
-    pub(super) fn map(&self) -> Option<ShardMap> {
-        let store = self.disk.store()?;
-        Some(locked(&self.lineage).map(store))
+/// The splits and recoveries that a node has heard of. It only grows.
+#[derive(Default)]
+pub(super) struct KnownLineage(Mutex<Lineage>);
+
+impl KnownLineage {
+    pub(super) fn get(&self) -> Lineage {
+        locked(&self.0).clone()
     }
 
-    pub(super) fn lineage(&self) -> Lineage {
-        locked(&self.lineage).clone()
+    pub(super) fn map(&self, store: StoreInfo) -> ShardMap {
+        locked(&self.0).map(store)
     }
+}
 
-    pub(super) fn numbers(&self) -> impl Iterator<Item = ShardId> + use<> {
-        self.map().into_iter().flat_map(|map| map.routes()).map(|route| route.shard)
+pub(super) fn learn_lineage(node: &Node, lineage: &Lineage) {
+    let Some(store) = node.disk.store() else { return };
+    if locked(&node.lineage.0).merge(store, lineage) {
+        node.news.notify_one();
+        node.reshaped.notify_waiters();
     }
+    node.context.router.learn_lineage(store.id, &node.lineage());
+}
 
-    pub(super) fn learn_lineage(&self, lineage: &Lineage) {
-        let Some(store) = self.disk.store() else { return };
-        if locked(&self.lineage).merge(store, lineage) {
-            self.news.notify_one();
-            self.reshaped.notify_waiters();
-        }
-        self.context.router.learn_lineage(store.id, &self.lineage());
+/// Learns from this node's replicas, and deletes those of abandoned and undone children. It runs before each heartbeat.
+pub(super) fn follow(node: &Arc<Node>) -> Result<(), Broken> {
+    let (mut lineage, shards) = (node.lineage(), node.shards());
+    // An empty replica has the shape of a shard that has never split.
+    for shard in shards.iter().filter(|shard| shard.machine.rows.applied_index().is_some()) {
+        lineage.add(shard.store, (shard.number, shard.generation), shard.shape()?);
     }
+    learn_lineage(node, &lineage);
+    for shard in shards.into_iter().filter(|shard| !shard.machine.log.is_closed()) {
+        if shard.is_undone(node) && shard.is_undone_for_good(node) {
+            host::reached("the child of an undone split is deleted");
+            tracing::warn!(
+                shard = shard.number,
+                "deleting a replica whose split a forced recovery has undone"
+            );
+        } else if shard.is_closed() && shard.is_abandoned(node) {
+            host::reached("the child of an abandoned split is deleted");
+        } else {
+            continue;
+        }
+        shard.machine.log.close();
+        node.spawn(hosting::delete_closed(Arc::clone(node), shard));
+    }
+    Ok(())
+}
 
-    /// Learns from this node's replicas, and deletes those of abandoned and undone children. It runs before each heartbeat.
-    pub(super) fn follow_shapes(self: &Arc<Self>) -> Result<(), Broken> {
-        let (mut lineage, shards) = (self.lineage(), self.shards());
-        // An empty replica has the shape of a shard that has never split.
-        for shard in shards.iter().filter(|shard| shard.machine.rows.applied_index().is_some()) {
-            lineage.add(shard.store, (shard.number, shard.generation), shard.shape()?);
-        }
-        self.learn_lineage(&lineage);
-        for shard in shards.into_iter().filter(|shard| !shard.machine.log.is_closed()) {
-            if shard.is_undone(self) && shard.is_undone_for_good(self) {
-                host::reached("the child of an undone split is deleted");
-                tracing::warn!(
-                    shard = shard.number,
-                    "deleting a replica whose split a forced recovery has undone"
-                );
-            } else if shard.is_closed() && shard.is_abandoned(self) {
-                host::reached("the child of an abandoned split is deleted");
-            } else {
-                continue;
-            }
-            shard.machine.log.close();
-            self.spawn(Arc::clone(self).delete_closed(shard));
-        }
-        Ok(())
+/// For all shards up to `last`, whether or not they exist. A split moves no replica of an older shard.
+pub(super) fn preferences(node: &Node, store: StoreInfo, last: ShardId) -> Preferences {
+    let founding = node.context.topology.preferences(store.shards);
+    if last < store.shards {
+        return founding;
     }
-
-    /// For all shards up to `last`, whether or not they exist. A split moves no replica of an older shard.
-    pub(super) fn preferences(&self, store: StoreInfo, last: ShardId) -> Preferences {
-        let founding = self.context.topology.preferences(store.shards);
-        if last < store.shards {
-            return founding;
+    let mut all = Vec::clone(&founding);
+    while all.len() <= usize::from(last) && !all.is_empty() {
+        let count = ShardId::try_from(2 * all.len()).expect("a store has few shards");
+        for nodes in node.context.topology.preferences(count).iter().skip(all.len()) {
+            // The topology spreads only the leaders of one depth. This changes the leader, and not the replicas.
+            let led = |at: &usize| all.iter().filter(|older| older.first() == nodes.get(*at)).count();
+            let leader = (0..nodes.len().min(store.copies.into())).min_by_key(led);
+            let mut nodes = nodes.clone();
+            leader.into_iter().for_each(|leader| nodes[..=leader].rotate_right(1));
+            all.push(nodes);
         }
-        let mut all = Vec::clone(&founding);
-        while all.len() <= usize::from(last) && !all.is_empty() {
-            let count = ShardId::try_from(2 * all.len()).expect("a store has few shards");
-            for nodes in self.context.topology.preferences(count).iter().skip(all.len()) {
-                // The topology spreads only the leaders of one depth. This changes the leader, and not the replicas.
-                let led = |at: &usize| all.iter().filter(|older| older.first() == nodes.get(*at)).count();
-                let leader = (0..nodes.len().min(store.copies.into())).min_by_key(led);
-                let mut nodes = nodes.clone();
-                leader.into_iter().for_each(|leader| nodes[..=leader].rotate_right(1));
-                all.push(nodes);
-            }
-            all.resize(count.into(), Vec::new());
-        }
-        Arc::new(all)
+        all.resize(count.into(), Vec::new());
     }
+    Arc::new(all)
 }
 
 impl Shard {
@@ -114,12 +112,12 @@ impl Shard {
     }
 
     pub(super) fn is_undone(&self, node: &Node) -> bool {
-        locked(&node.lineage).is_undone(self.store, (self.number, self.generation))
+        locked(&node.lineage.0).is_undone(self.store, (self.number, self.generation))
     }
 
     /// Its rows may be needed yet if the recovered ancestor is lost too, or if a silent member knows of a later recovery.
     fn is_undone_for_good(&self, node: &Node) -> bool {
-        let Ok(hosts) = node.hosts() else { return false };
+        let Ok(hosts) = recovery::hosts(node) else { return false };
         // A heartbeat reaches the lineage before it reaches the peers.
         let (peers, lineage) = (locked(&node.peers), node.lineage());
         let is_heard = |host: &NodeId| {
@@ -138,8 +136,8 @@ impl Shard {
     pub(super) async fn await_superseded(&self, node: &Node, is_superseded: bool) {
         loop {
             let reshaped = node.reshaped.notified();
-            let is_replaced = locked(&node.lineage).generation_of(self.number) > self.generation;
-            if (is_replaced || self.is_undone(node) || node.rejects_calls()) == is_superseded {
+            let is_replaced = locked(&node.lineage.0).generation_of(self.number) > self.generation;
+            if (is_replaced || self.is_undone(node) || node.rivals.rejects_calls()) == is_superseded {
                 return;
             }
             reshaped.await;

@@ -21,8 +21,8 @@ use consensus::Term;
 use netkernel::host::{self, Limit};
 use tokio::time::Instant;
 
-use super::Node;
 use super::shard::{RETRY, Shard};
+use super::{Node, hosting};
 use crate::disk::{Broken, Changes, Filter};
 use crate::format::rows::{self, BATCH_BYTES_MAX, Counters, Page, Span, Write};
 use crate::format::{Route, Shape, SplitStage, encode};
@@ -74,7 +74,7 @@ impl Shard {
             SplitStage::Decided => {
                 let child = (self.number + (1 << (shape.depth - 1)), shape.attempt);
                 if rules.keep(Rule::ParentAwaitsChild) {
-                    node.await_news(|| locked(&node.lineage).has_opened(self.store, child)).await;
+                    await_news(node, || node.lineage().has_opened(self.store, child)).await;
                 }
                 Shape { stage: SplitStage::Whole, ..shape }
             }
@@ -84,7 +84,7 @@ impl Shard {
                         == (SplitStage::Decided, shape.depth, self.generation)
                 };
                 if rules.keep(Rule::ChildAwaitsDecision) {
-                    node.await_news(|| self.shape_of_parent(node).is_some_and(decided)).await;
+                    await_news(node, || self.shape_of_parent(node).is_some_and(decided)).await;
                 }
                 Shape { stage: SplitStage::Whole, ..shape }
             }
@@ -157,10 +157,11 @@ impl Shard {
         let attempt = earlier.max(self.generation) + 2;
         let shape = Shape { attempt, stage: SplitStage::Copying, ..last };
         self.propose(term, &[shape.write()]).await.then_some(()).ok_or(LEADER_CHANGED)?;
-        let child =
-            node.found_child(route.shard, attempt).await?.ok_or("its child has a later generation")?;
+        let child = hosting::found_child(node, route.shard, attempt)
+            .await?
+            .ok_or("its child has a later generation")?;
         let is_replicated = || child.read_row::<()>(&rows::REPLICATED).is_ok_and(|row| row.is_some());
-        let waited = tokio::time::timeout(REPLICAS_WITHIN, node.await_news(is_replicated)).await;
+        let waited = tokio::time::timeout(REPLICAS_WITHIN, await_news(node, is_replicated)).await;
         waited.map_err(|_| "its child has not got a replica on enough members")?;
         let child_term = child.replica.leading().ok_or(LEADER_CHANGED)?;
         let mut split = Split {
@@ -444,15 +445,13 @@ impl Shape {
     }
 }
 
-impl Node {
-    async fn await_news(&self, is_there: impl Fn() -> bool) {
-        loop {
-            let reshaped = self.reshaped.notified();
-            if is_there() {
-                return;
-            }
-            let _or_in_a_while = tokio::time::timeout(RETRY, reshaped).await;
+async fn await_news(node: &Node, is_there: impl Fn() -> bool) {
+    loop {
+        let reshaped = node.reshaped.notified();
+        if is_there() {
+            return;
         }
+        let _or_in_a_while = tokio::time::timeout(RETRY, reshaped).await;
     }
 }
 

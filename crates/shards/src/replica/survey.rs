@@ -8,9 +8,9 @@ use std::time::{Duration, SystemTime};
 use netkernel::host::Limit;
 use tokio::time::{Instant, sleep};
 
-use super::Node;
 use super::peers::SILENCE;
 use super::shard::Shard;
+use super::{Node, archiving};
 use crate::archive::layout::GroupId;
 use crate::archive::{Archive, ArchiveError, Period, Scrub, time_at};
 use crate::format::Request;
@@ -53,15 +53,13 @@ struct Merges {
     retry_pause: Duration,
 }
 
-impl Node {
-    /// A leader of release 0.1.4 may take a listing beside a merge for a gap, and its readers fail when a segment vanishes.
-    pub(super) fn merges_archive(&self) -> bool {
-        self.disk.version() >= MERGE_VERSION
-    }
+/// A leader of release 0.1.4 may take a listing beside a merge for a gap, and its readers fail when a segment vanishes.
+pub(super) fn merges_archive(node: &Node) -> bool {
+    node.disk.version() >= MERGE_VERSION
+}
 
-    fn images(&self) -> Vec<Option<u64>> {
-        self.numbers().map(|shard| Some(locked(&self.peers).led(shard)?.archived?.image)).collect()
-    }
+fn images(node: &Node) -> Vec<Option<u64>> {
+    node.numbers().map(|shard| Some(locked(&node.peers).led(shard)?.archived?.image)).collect()
 }
 
 impl Shard {
@@ -72,7 +70,7 @@ impl Shard {
         };
         loop {
             // It may be another archive when it is back, so the findings do not last.
-            node.while_archive_is_found(self.take_turns(node, archive)).await;
+            archiving::while_archive_is_found(node, self.take_turns(node, archive)).await;
             locked(&self.survey).clear();
         }
     }
@@ -131,7 +129,7 @@ impl<'a> Surveyor<'a> {
         if survey.images_at.take_if(|at| *at <= now).is_some() {
             survey.latest = now;
         }
-        let images = self.node.images();
+        let images = images(self.node);
         if survey.images_at.is_none() && images != survey.images {
             survey.images = images;
             survey.images_at = Some(now + SURVEY_PAUSE.millis());
@@ -186,7 +184,7 @@ impl<'a> Surveyor<'a> {
 
     fn next_to_merge(&mut self) -> Option<GroupId> {
         let merges = &mut self.merges;
-        if merges.left.is_empty() && !self.survey.groups.is_empty() && self.node.merges_archive() {
+        if merges.left.is_empty() && !self.survey.groups.is_empty() && merges_archive(self.node) {
             let now_ms = self.node.clock.now().earliest_ms;
             let window = Some(now_ms.saturating_sub(MERGE_DELAY_MS) / self.archive.window_ms());
             if window != merges.window || merges.retry_at.is_some_and(|at| at <= Instant::now()) {
@@ -232,7 +230,7 @@ impl<'a> Surveyor<'a> {
     async fn request_images(&self) {
         for (GroupId { store, shard, generation }, base) in self.scrub.sound_bases() {
             let leader = locked(&self.node.peers).leader(shard);
-            if let Some(leader) = leader.filter(|_| self.node.merges_archive()) {
+            if let Some(leader) = leader.filter(|_| merges_archive(self.node)) {
                 let request = Request::RenewImage { store, shard, generation, base };
                 let _or_at_the_next_check = self.node.ask::<()>(&leader.node, &request, SILENCE).await;
             }

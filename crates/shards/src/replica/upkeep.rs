@@ -1,8 +1,8 @@
 //! The care of a node's files while it runs: it merges and scrubs them, returns their free space, and keeps its shards from filling them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use consensus::Membership;
@@ -10,194 +10,193 @@ use netkernel::host::Limit;
 use netkernel::{NodeId, host};
 use tokio::time::Instant;
 
-use super::Node;
+use super::{Node, hosting, staging};
 use crate::disk::{Broken, Disk, ERASURE_PERIOD, Rewrite};
 use crate::format::Request;
 use crate::status::{DiskStatus, Status};
 use crate::sync::locked;
 
 /// The members that have said that their disks are full, and when. It decides progress, and never safety.
-pub(super) type FullPeers = BTreeMap<NodeId, Instant>;
+#[derive(Default)]
+pub(super) struct FullPeers(Mutex<BTreeMap<NodeId, Instant>>);
 
-impl Node {
-    /// Adds the state of the files.
-    pub(crate) fn describe_disk(&self, status: &mut Status) {
-        let (usage, scrub) = (self.disk.room.usage(), &self.disk.scrub);
-        let lacks_room = self.shards().iter().any(|shard| shard.shortage().is_some());
-        status.problems.extend(usage.problem(lacks_room));
-        let (used_bytes, reusable_bytes) = usage.rows_bytes();
-        status.disk = DiskStatus {
-            used_bytes,
-            reusable_bytes,
-            scrub_passes: scrub.passes.load(Ordering::Relaxed),
-            scrubbed_bytes: scrub.verified_bytes.load(Ordering::Relaxed),
-            ..status.disk
+/// Adds the state of the files.
+pub(crate) fn describe_disk(node: &Node, status: &mut Status) {
+    let (usage, scrub) = (node.disk.room.usage(), &node.disk.scrub);
+    let lacks_room = node.shards().iter().any(|shard| shard.shortage().is_some());
+    status.problems.extend(usage.problem(lacks_room));
+    let (used_bytes, reusable_bytes) = usage.rows_bytes();
+    status.disk = DiskStatus {
+        used_bytes,
+        reusable_bytes,
+        scrub_passes: scrub.passes.load(Ordering::Relaxed),
+        scrubbed_bytes: scrub.verified_bytes.load(Ordering::Relaxed),
+        ..status.disk
+    };
+}
+
+/// Measures the volume after each commit and while writes arrive, and tells the leaders when it is full.
+pub(super) async fn watch_room(node: Arc<Node>) -> Result<(), Broken> {
+    let mut told = (false, Instant::now());
+    loop {
+        node.disk.measure().await?;
+        let is_full = node.disk.room.usage().is_full();
+        if is_full != told.0 || (is_full && told.1.elapsed() >= TICK) {
+            told = (is_full, Instant::now());
+            tell_room(&node, is_full);
+        }
+        limit_shards(&node);
+        if tokio::time::timeout(TICK, node.disk.room.changed.notified()).await.is_ok() {
+            tokio::time::sleep(MEASURE_PAUSE).await;
+        }
+    }
+}
+
+fn tell_room(node: &Arc<Node>, is_full: bool) {
+    node.news.notify_one();
+    let peers: Vec<NodeId> = locked(&node.peers).open().map(|(peer, _)| peer.clone()).collect();
+    for peer in peers {
+        let sender = Arc::clone(node);
+        // A lost notice is repeated, or expires.
+        node.tasks
+            .spawn(async move { drop(sender.ask::<()>(&peer, &Request::Room { is_full }, TICK).await) });
+    }
+}
+
+pub(super) fn hear_room(node: &Node, from: &NodeId, is_full: bool) {
+    let mut peers = locked(&node.full_peers.0);
+    peers.retain(|peer, heard| peer != from && heard.elapsed() < NOTICE_LIFE);
+    peers.extend(is_full.then(|| (from.clone(), Instant::now())));
+    drop(peers);
+    limit_shards(node);
+    node.news.notify_one();
+}
+
+pub(super) fn is_full(node: &Node, member: &NodeId) -> bool {
+    match *member == node.context.me {
+        true => node.disk.room.usage().is_full(),
+        false => locked(&node.full_peers.0).get(member).is_some_and(|heard| heard.elapsed() < NOTICE_LIFE),
+    }
+}
+
+fn limit_shards(node: &Node) {
+    let layout = node.layout.borrow().clone();
+    let is_any_full = layout.present.keys().any(|member| is_full(node, member));
+    for shard in node.shards() {
+        let fullness = |member: &NodeId| layout.present.contains_key(member).then(|| is_full(node, member));
+        let has_room = !is_any_full || has_room(&shard.replica.status().membership, fullness);
+        node.disk.health.set_room(shard.number, has_room);
+    }
+}
+
+/// Reads a little of the files in each tick, and rests between two passes.
+pub(super) async fn scrub(node: Arc<Node>) -> Result<(), Broken> {
+    let mut pause = SCRUB_REST.millis();
+    loop {
+        tokio::time::sleep(pause).await;
+        let scrub = Arc::clone(&node.disk.scrub);
+        pause = if node.disk.health.blocking(move || scrub.step()).await? {
+            host::reached("a scrub has read all files");
+            SCRUB_REST.millis()
+        } else {
+            scrub_pause(node.disk.room.usage().live_bytes())
         };
     }
+}
 
-    /// Measures the volume after each commit and while writes arrive, and tells the leaders when it is full.
-    pub(super) async fn watch_room(self: Arc<Self>) -> Result<(), Broken> {
-        let mut told = (false, Instant::now());
-        loop {
-            self.disk.measure().await?;
-            let is_full = self.disk.room.usage().is_full();
-            if is_full != told.0 || (is_full && told.1.elapsed() >= TICK) {
-                told = (is_full, Instant::now());
-                self.tell_room(is_full);
-            }
-            self.limit_shards();
-            if tokio::time::timeout(TICK, self.disk.room.changed.notified()).await.is_ok() {
-                tokio::time::sleep(MEASURE_PAUSE).await;
-            }
-        }
+/// Merges sorted files, and removes those that are replaced.
+pub(super) async fn merge_files(node: Arc<Node>) -> Result<(), Broken> {
+    loop {
+        while node.disk.has_sorted_files() && on_disk(&node, Disk::merge).await? {}
+        // Time alone makes a merge due, and readers let go of their files without notice.
+        let _elapsed = tokio::time::timeout(MERGE_TICK, node.disk.committed.notified()).await;
     }
+}
 
-    fn tell_room(self: &Arc<Self>, is_full: bool) {
-        self.news.notify_one();
-        let peers: Vec<NodeId> = locked(&self.peers).open().map(|(peer, _)| peer.clone()).collect();
-        for peer in peers {
-            let node = Arc::clone(self);
-            // A lost notice is repeated, or expires.
-            self.tasks
-                .spawn(async move { drop(node.ask::<()>(&peer, &Request::Room { is_full }, TICK).await) });
-        }
-    }
-
-    pub(super) fn hear_room(&self, from: &NodeId, is_full: bool) {
-        let mut peers = locked(&self.full_peers);
-        peers.retain(|peer, heard| peer != from && heard.elapsed() < NOTICE_LIFE);
-        peers.extend(is_full.then(|| (from.clone(), Instant::now())));
-        drop(peers);
-        self.limit_shards();
-        self.news.notify_one();
-    }
-
-    pub(super) fn is_full(&self, node: &NodeId) -> bool {
-        match *node == self.context.me {
-            true => self.disk.room.usage().is_full(),
-            false => locked(&self.full_peers).get(node).is_some_and(|heard| heard.elapsed() < NOTICE_LIFE),
-        }
-    }
-
-    fn limit_shards(&self) {
-        let layout = self.layout.borrow().clone();
-        let is_any_full = layout.present.keys().any(|node| self.is_full(node));
-        for shard in self.shards() {
-            let fullness = |node: &NodeId| layout.present.contains_key(node).then(|| self.is_full(node));
-            let has_room = !is_any_full || has_room(&shard.replica.status().membership, fullness);
-            self.disk.health.set_room(shard.number, has_room);
-        }
-    }
-
-    /// Reads a little of the files in each tick, and rests between two passes.
-    pub(super) async fn scrub(self: Arc<Self>) -> Result<(), Broken> {
-        let mut pause = SCRUB_REST.millis();
-        loop {
-            tokio::time::sleep(pause).await;
-            let scrub = Arc::clone(&self.disk.scrub);
-            pause = if self.disk.health.blocking(move || scrub.step()).await? {
-                host::reached("a scrub has read all files");
-                SCRUB_REST.millis()
-            } else {
-                scrub_pause(self.disk.room.usage().live_bytes())
-            };
-        }
-    }
-
-    /// Merges sorted files, and removes those that are replaced.
-    pub(super) async fn merge_files(self: Arc<Self>) -> Result<(), Broken> {
-        loop {
-            while self.disk.has_sorted_files() && self.on_disk(Disk::merge).await? {}
-            // Time alone makes a merge due, and readers let go of their files without notice.
-            let _elapsed = tokio::time::timeout(MERGE_TICK, self.disk.committed.notified()).await;
-        }
-    }
-
-    /// Frees what no merge can: abandoned snapshots, and a replica that is too large to be merged on this volume.
-    pub(super) async fn free_replicas(self: Arc<Self>) -> Result<(), Broken> {
-        let mut stuck_before = None;
-        loop {
-            tokio::time::sleep(FREEING_TICK).await;
-            let stuck = self.disk.room.usage().stuck_table();
-            for shard in self.shards() {
-                self.drop_abandoned_snapshot(&shard).await?;
-                if stuck == stuck_before && stuck == Some(shard.machine.rows.stored().table) {
-                    Arc::clone(&self).yield_replica(shard, "merge", 0).await?;
-                }
-            }
-            stuck_before = stuck;
-        }
-    }
-
-    /// Returns the space of deleted rows in the databases to the volume, and erases what their free space holds.
-    pub(super) async fn return_space(self: Arc<Self>) -> Result<(), Broken> {
-        // The first renewal comes early, for a node that is restarted often. So does the next after one that has failed.
-        let (period, soon) = (ERASURE_PERIOD.millis(), ERASURE_PERIOD.millis() / 72);
-        let mut renewal_at = Instant::now() + soon;
-        loop {
-            tokio::time::sleep(TICK).await;
-            while self.disk.has_sorted_files() && self.on_disk(Disk::delete_merged_rows).await? {
-                tokio::time::sleep(REWRITE_PAUSE).await;
-            }
-            if self.disk.room.usage().needs_count() {
-                let mut live_bytes = 0;
-                for table in self.on_disk(Disk::tables).await? {
-                    // It reads a whole table, so its duration must not count as a stall.
-                    let disk = Arc::clone(&self.disk);
-                    let counted = host::blocking(move || disk.count_pages(table)).await;
-                    live_bytes += counted.map_err(|error| self.disk.health.fail(error))??;
-                }
-                self.on_disk(move |disk| disk.counted(live_bytes)).await?;
-            }
-            let usage = self.disk.room.usage();
-            if usage.needs_rewrite() {
-                self.rewrite().await?;
-            } else if usage.needs_reopening() && self.may_pause() {
-                return Err(self.disk.health.fail("the disk is full, so the files are closed and compacted"));
-            } else if self.disk.has_sorted_files() && renewal_at <= Instant::now() {
-                renewal_at = Instant::now() + if self.renew().await? { period } else { soon };
+/// Frees what no merge can: abandoned snapshots, and a replica that is too large to be merged on this volume.
+pub(super) async fn free_replicas(node: Arc<Node>) -> Result<(), Broken> {
+    let mut stuck_before = None;
+    loop {
+        tokio::time::sleep(FREEING_TICK).await;
+        let stuck = node.disk.room.usage().stuck_table();
+        for shard in node.shards() {
+            staging::drop_abandoned_snapshot(&node, &shard).await?;
+            if stuck == stuck_before && stuck == Some(shard.machine.rows.stored().table) {
+                hosting::yield_replica(Arc::clone(&node), shard, "merge", 0).await?;
             }
         }
+        stuck_before = stuck;
     }
+}
 
-    /// Copies the journal and `state.redb`, without their free space. Returns whether it could.
-    async fn renew(&self) -> Result<bool, Broken> {
-        host::reached("the journal is renewed");
-        Ok(self.on_disk(Disk::renew_journal).await?
-            && self.disk.room.usage().has_small_state()
-            && self.rewrite().await?)
-    }
-
-    /// Returns false if it was abandoned.
-    async fn rewrite(&self) -> Result<bool, Broken> {
-        let mut step = self.on_disk(|disk| disk.rewrite(true)).await?;
-        while step == Rewrite::Running {
+/// Returns the space of deleted rows in the databases to the volume, and erases what their free space holds.
+pub(super) async fn return_space(node: Arc<Node>) -> Result<(), Broken> {
+    // The first renewal comes early, for a node that is restarted often. So does the next after one that has failed.
+    let (period, soon) = (ERASURE_PERIOD.millis(), ERASURE_PERIOD.millis() / 72);
+    let mut renewal_at = Instant::now() + soon;
+    loop {
+        tokio::time::sleep(TICK).await;
+        while node.disk.has_sorted_files() && on_disk(&node, Disk::delete_merged_rows).await? {
             tokio::time::sleep(REWRITE_PAUSE).await;
-            step = self.on_disk(|disk| disk.rewrite(false)).await?;
         }
-        while !self.on_disk(|disk| Ok(disk.close_replaced())).await? {
-            tokio::time::sleep(TICK).await;
+        if node.disk.room.usage().needs_count() {
+            let mut live_bytes = 0;
+            for table in on_disk(&node, Disk::tables).await? {
+                // It reads a whole table, so its duration must not count as a stall.
+                let disk = Arc::clone(&node.disk);
+                let counted = host::blocking(move || disk.count_pages(table)).await;
+                live_bytes += counted.map_err(|error| node.disk.health.fail(error))??;
+            }
+            on_disk(&node, move |disk| disk.counted(live_bytes)).await?;
         }
-        if step == Rewrite::Abandoned {
-            tokio::time::sleep(REWRITE_RETRY).await;
+        let usage = node.disk.room.usage();
+        if usage.needs_rewrite() {
+            rewrite(&node).await?;
+        } else if usage.needs_reopening() && may_pause(&node) {
+            return Err(node.disk.health.fail("the disk is full, so the files are closed and compacted"));
+        } else if node.disk.has_sorted_files() && renewal_at <= Instant::now() {
+            renewal_at = Instant::now() + if renew(&node).await? { period } else { soon };
         }
-        Ok(step == Rewrite::Done)
     }
+}
 
-    /// The disks of a shard fill together. Chance keeps their nodes apart, and each waits much longer while another is absent.
-    fn may_pause(&self) -> bool {
-        let (members, layout) = (self.context.topology.members(), self.layout.borrow().clone());
-        let is_anyone_absent = members.iter().any(|member| !layout.present.contains_key(member));
-        host::random().is_multiple_of(if is_anyone_absent { 64 } else { 4 })
-    }
+/// Copies the journal and `state.redb`, without their free space. Returns whether it could.
+async fn renew(node: &Node) -> Result<bool, Broken> {
+    host::reached("the journal is renewed");
+    Ok(on_disk(node, Disk::renew_journal).await?
+        && node.disk.room.usage().has_small_state()
+        && rewrite(node).await?)
+}
 
-    async fn on_disk<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Disk) -> Result<T, Broken> + Send + 'static,
-    ) -> Result<T, Broken> {
-        let disk = Arc::clone(&self.disk);
-        self.disk.health.blocking(move || work(&disk)).await
+/// Returns false if it was abandoned.
+async fn rewrite(node: &Node) -> Result<bool, Broken> {
+    let mut step = on_disk(node, |disk| disk.rewrite(true)).await?;
+    while step == Rewrite::Running {
+        tokio::time::sleep(REWRITE_PAUSE).await;
+        step = on_disk(node, |disk| disk.rewrite(false)).await?;
     }
+    while !on_disk(node, |disk| Ok(disk.close_replaced())).await? {
+        tokio::time::sleep(TICK).await;
+    }
+    if step == Rewrite::Abandoned {
+        tokio::time::sleep(REWRITE_RETRY).await;
+    }
+    Ok(step == Rewrite::Done)
+}
+
+/// The disks of a shard fill together. Chance keeps their nodes apart, and each waits much longer while another is absent.
+fn may_pause(node: &Node) -> bool {
+    let (members, layout) = (node.context.topology.members(), node.layout.borrow().clone());
+    let is_anyone_absent = members.iter().any(|member| !layout.present.contains_key(member));
+    host::random().is_multiple_of(if is_anyone_absent { 64 } else { 4 })
+}
+
+async fn on_disk<T: Send + 'static>(
+    node: &Node,
+    work: impl FnOnce(&Disk) -> Result<T, Broken> + Send + 'static,
+) -> Result<T, Broken> {
+    let disk = Arc::clone(&node.disk);
+    node.disk.health.blocking(move || work(&disk)).await
 }
 
 /// A step reads 512 KiB. That is 21 GiB a day, or more if a pass would then take longer than a week.

@@ -14,19 +14,17 @@ use crate::replica::hosting::REQUEST_WITHIN;
 use crate::replica::shard::Shard;
 use crate::sync::locked;
 
-impl Node {
-    /// The last entry of a shard that the archive does not need from this replica.
-    pub(in crate::replica) fn archived(&self, shard: &Shard) -> Result<u64, Broken> {
-        let announced = shard.uploads.archived().or_else(|| locked(&self.peers).led(shard.number)?.archived);
-        Ok(match announced {
-            // The next leader continues at the row, which may lag.
-            Some(Archived { index, .. }) => {
-                resume::committed_tail(shard)?.map_or(index, |tail| tail.end.index.min(index))
-            }
-            None if self.settings.archive.is_some() && self.disk.version() >= STAMP_VERSION => 0,
-            None => u64::MAX,
-        })
-    }
+/// The last entry of a shard that the archive does not need from this replica.
+pub(in crate::replica) fn archived(node: &Node, shard: &Shard) -> Result<u64, Broken> {
+    let announced = shard.uploads.archived().or_else(|| locked(&node.peers).led(shard.number)?.archived);
+    Ok(match announced {
+        // The next leader continues at the row, which may lag.
+        Some(Archived { index, .. }) => {
+            resume::committed_tail(shard)?.map_or(index, |tail| tail.end.index.min(index))
+        }
+        None if node.settings.archive.is_some() && node.disk.version() >= STAMP_VERSION => 0,
+        None => u64::MAX,
+    })
 }
 
 impl Shard {

@@ -27,17 +27,23 @@ mod resume;
 mod segments;
 
 use std::convert::Infallible;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use netkernel::host;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep};
 
+pub(super) use self::entries::archived;
 use self::progress::Stage;
 pub(super) use self::progress::Uploads;
+pub(crate) use self::progress::describe_archive;
 use self::record::Search;
+pub(crate) use self::record::switch_archive;
+pub(super) use self::record::{
+    commit_archive, known_record, learn_archive, watch_archive, while_archive_is_found,
+};
 use super::Node;
 use super::shard::{RETRY, Shard};
 use crate::archive::layout::{GroupId, Mark, Object, seal};
@@ -46,7 +52,6 @@ use crate::clock::Clock;
 use crate::disk::Broken;
 use crate::format::{Archived, Shape, SplitStage, rows};
 use crate::settings::Rule;
-use crate::stamps::Stamps;
 use crate::sync::locked;
 
 /// What the leaders on one node share.
@@ -92,30 +97,23 @@ impl Default for Archiving {
     }
 }
 
-impl Node {
-    pub(super) fn stamps(&self) -> &Arc<Stamps> {
-        &self.context.router.stamps
-    }
+/// Has all shards archive the present moment within seconds, as after a write.
+pub(crate) fn archive_now(node: &Node) {
+    node.stamps().next(&node.clock, true);
+    node.news.notify_one();
+}
 
-    /// Has all shards archive the present moment within seconds, as after a write.
-    pub(crate) fn archive_now(&self) {
-        self.stamps().next(&self.clock, true);
-        self.news.notify_one();
+/// Answers [`Request::RenewImage`](crate::format::Request::RenewImage).
+pub(super) fn renew_image(node: &Node, group: GroupId, base: u64) {
+    if let Some(shard) = node.shard(group.shard).filter(|shard| shard.archive_group() == group) {
+        shard.uploads.require_image_from(base);
     }
+}
 
-    /// Answers [`Request::RenewImage`](crate::format::Request::RenewImage).
-    pub(super) fn renew_image(&self, group: GroupId, base: u64) {
-        if let Some(shard) = self.shard(group.shard).filter(|shard| shard.archive_group() == group) {
-            shard.uploads.require_image_from(base);
-        }
-    }
-
-    /// A leader of release 0.1.3 would reject a request with a stamp.
-    fn may_stamp(&self) -> bool {
-        let has_version =
-            |shard| locked(&self.peers).led(shard).is_some_and(|led| led.version >= STAMP_VERSION);
-        self.stamps().latest() > 0 || self.numbers().all(has_version)
-    }
+/// A leader of release 0.1.3 would reject a request with a stamp.
+fn may_stamp(node: &Node) -> bool {
+    let has_version = |shard| locked(&node.peers).led(shard).is_some_and(|led| led.version >= STAMP_VERSION);
+    node.stamps().latest() > 0 || node.numbers().all(has_version)
 }
 
 impl Shard {
@@ -124,7 +122,7 @@ impl Shard {
         let Some(archive) = &node.settings.archive else { return std::future::pending().await };
         let uploader = Uploader { node, shard: self, archive, group: self.archive_group() };
         self.uploads.enter(Stage::AwaitingVersion);
-        while !node.may_stamp() {
+        while !may_stamp(node) {
             sleep(RETRY).await;
         }
         let mut cursor = None;
@@ -133,7 +131,7 @@ impl Shard {
             let found = node.archiving.search.found().await;
             // Stamps begin only here, so they prove that the store has had an archive.
             node.stamps().hear(1);
-            node.archive_now();
+            archive_now(node);
             host::select! {
                 biased;
                 () = node.archiving.search.differs_from(&found) => {}

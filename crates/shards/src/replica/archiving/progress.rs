@@ -129,51 +129,49 @@ impl Uploads {
     }
 }
 
-impl Node {
-    /// Adds the state of this node's uploads.
-    pub(crate) fn describe_archive(&self, status: &mut Status) {
-        let archive = self.settings.archive.as_ref();
-        let mut reason = self.archiving.search.failure(archive);
-        if archive.is_some() {
-            let mut lag = Duration::ZERO;
-            for shard in self.shards() {
-                let progress = locked(&shard.uploads.progress).clone();
-                if let Some(progress) = progress {
-                    lag = lag.max(progress.complete_at.elapsed());
-                    reason = reason
-                        .or(self.failure_of(progress).map(|why| format!("shard {}: {why}", shard.number)));
-                }
-                status.problems.extend(locked(&shard.survey).clone());
+/// Adds the state of this node's uploads.
+pub(crate) fn describe_archive(node: &Node, status: &mut Status) {
+    let archive = node.settings.archive.as_ref();
+    let mut reason = node.archiving.search.failure(archive);
+    if archive.is_some() {
+        let mut lag = Duration::ZERO;
+        for shard in node.shards() {
+            let progress = locked(&shard.uploads.progress).clone();
+            if let Some(progress) = progress {
+                lag = lag.max(progress.complete_at.elapsed());
+                reason =
+                    reason.or(failure_of(node, progress).map(|why| format!("shard {}: {why}", shard.number)));
             }
-            reason = reason.or_else(|| self.leader_without_archive(status));
-            status.archive = Some(ArchiveStatus {
-                lag,
-                uploads: self.archiving.uploaded_objects.load(Ordering::Relaxed),
-                uploaded_bytes: self.archiving.uploaded_bytes.load(Ordering::Relaxed),
-            });
+            status.problems.extend(locked(&shard.survey).clone());
         }
-        status.problems.extend(reason.map(|reason| Problem::ArchiveFailing { reason }));
+        reason = reason.or_else(|| leader_without_archive(node, status));
+        status.archive = Some(ArchiveStatus {
+            lag,
+            uploads: node.archiving.uploaded_objects.load(Ordering::Relaxed),
+            uploaded_bytes: node.archiving.uploaded_bytes.load(Ordering::Relaxed),
+        });
     }
+    status.problems.extend(reason.map(|reason| Problem::ArchiveFailing { reason }));
+}
 
-    fn failure_of(&self, progress: Progress) -> Option<String> {
-        let lag = progress.complete_at.elapsed();
-        match progress.stage {
-            _ if lag < FAILURE_GRACE => None,
-            Stage::AwaitingVersion => Some("it needs version 3 of the store in every shard".to_owned()),
-            Stage::AwaitingArchive => Some(self.archiving.search.obstacle()),
-            Stage::Resuming | Stage::Uploading => {
-                progress.failure.or((lag >= LAG_MAX).then(|| format!("it lags by {} s", lag.as_secs())))
-            }
+fn failure_of(node: &Node, progress: Progress) -> Option<String> {
+    let lag = progress.complete_at.elapsed();
+    match progress.stage {
+        _ if lag < FAILURE_GRACE => None,
+        Stage::AwaitingVersion => Some("it needs version 3 of the store in every shard".to_owned()),
+        Stage::AwaitingArchive => Some(node.archiving.search.obstacle()),
+        Stage::Resuming | Stage::Uploading => {
+            progress.failure.or((lag >= LAG_MAX).then(|| format!("it lags by {} s", lag.as_secs())))
         }
     }
+}
 
-    fn leader_without_archive(&self, status: &Status) -> Option<String> {
-        status.shards.iter().filter(|shard| shard.is_serving).find_map(|shard| {
-            let leader = shard.leader.as_ref()?;
-            let is_left_out = locked(&self.peers).led(shard.shard)?.archived.is_none();
-            is_left_out.then(|| format!("shard {}: its leader `{leader}` has no archive", shard.shard))
-        })
-    }
+fn leader_without_archive(node: &Node, status: &Status) -> Option<String> {
+    status.shards.iter().filter(|shard| shard.is_serving).find_map(|shard| {
+        let leader = shard.leader.as_ref()?;
+        let is_left_out = locked(&node.peers).led(shard.shard)?.archived.is_none();
+        is_left_out.then(|| format!("shard {}: its leader `{leader}` has no archive", shard.shard))
+    })
 }
 
 /// Well above the minute for which an idle store uploads nothing.

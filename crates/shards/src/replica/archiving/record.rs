@@ -19,8 +19,8 @@ use crate::archive::{Archive, ArchiveError};
 use crate::disk::Broken;
 use crate::error::{Error, SplitError};
 use crate::format::{Answer, ArchiveRecord, Request, StoreInfo, encode, rows};
-use crate::replica::Node;
 use crate::replica::shard::Shard;
+use crate::replica::{Node, growth};
 use crate::sync::locked;
 
 /// A node's search for the archive of its store.
@@ -138,163 +138,160 @@ impl Search {
     }
 }
 
-impl Node {
-    /// Begins `work` when this node finds the store's archive, and cancels it when that vanishes or is switched.
-    pub(in crate::replica) async fn while_archive_is_found(&self, work: impl Future<Output = Infallible>) {
-        let found = self.archiving.search.found().await;
+/// Begins `work` when this node finds the store's archive, and cancels it when that vanishes or is switched.
+pub(in crate::replica) async fn while_archive_is_found(node: &Node, work: impl Future<Output = Infallible>) {
+    let found = node.archiving.search.found().await;
+    host::select! {
+        biased;
+        () = node.archiving.search.differs_from(&found) => {}
+        never = work => match never {},
+    }
+}
+
+fn has_found_archive(node: &Node) -> bool {
+    locked(&node.archiving.search.state).place == Place::Found
+}
+
+pub(in crate::replica) fn known_record(node: &Node) -> Option<ArchiveRecord> {
+    locked(&node.archiving.search.state).record
+}
+
+pub(in crate::replica) fn learn_archive(node: &Node, record: Option<ArchiveRecord>) {
+    let store = node.disk.store().map(|store| store.id);
+    let search = &node.archiving.search;
+    let mut state = locked(&search.state);
+    if record > state.record && record.map(|record| record.store) == store {
+        *state = State { record, place: Place::Unknown };
+        search.changed.notify_waiters();
+        node.news.notify_one();
+    }
+}
+
+/// Looks for the archive now and then. Followers do too, so that a missing volume is reported before it is needed.
+pub(in crate::replica) async fn watch_archive(node: Arc<Node>) -> Result<(), Broken> {
+    let Some(archive) = &node.settings.archive else { return Ok(()) };
+    // One for all attempts, so that those which fail leave no further markers.
+    let id = host::random();
+    let mut backoff = PAUSE_MIN;
+    loop {
+        let facts = facts_other_than(&node, None).await?;
+        let outcome = look(&node, archive, facts, id).await;
+        node.archiving.search.conclude(archive, facts, outcome);
+        let is_settled = has_found_archive(&node) && !facts.must_record;
+        let pause = if is_settled { LOOK_PERIOD } else { backoff };
+        backoff = if is_settled { PAUSE_MIN } else { (backoff * 2).min(PAUSE_MAX) };
         host::select! {
             biased;
-            () = self.archiving.search.differs_from(&found) => {}
-            never = work => match never {},
+            changed = facts_other_than(&node, Some(facts)) => backoff = changed.map(|_| PAUSE_MIN)?,
+            () = node.archiving.search.repeated.notified() => {}
+            () = sleep(pause) => {}
         }
     }
+}
 
-    fn has_found_archive(&self) -> bool {
-        locked(&self.archiving.search.state).place == Place::Found
-    }
-
-    pub(in crate::replica) fn archive_record(&self) -> Option<ArchiveRecord> {
-        locked(&self.archiving.search.state).record
-    }
-
-    pub(in crate::replica) fn learn_archive(&self, record: Option<ArchiveRecord>) {
-        let store = self.disk.store().map(|store| store.id);
-        let search = &self.archiving.search;
-        let mut state = locked(&search.state);
-        if record > state.record && record.map(|record| record.store) == store {
-            *state = State { record, place: Place::Unknown };
-            search.changed.notify_waiters();
-            self.news.notify_one();
+async fn facts_other_than(node: &Node, known: Option<Facts>) -> Result<Facts, Broken> {
+    loop {
+        let heartbeat = node.reshaped.notified();
+        match facts(node)? {
+            Some(facts) if Some(facts) != known => return Ok(facts),
+            _ => heartbeat.await,
         }
     }
+}
 
-    /// Looks for the archive now and then. Followers do too, so that a missing volume is reported before it is needed.
-    pub(in crate::replica) async fn watch_archive(self: Arc<Self>) -> Result<(), Broken> {
-        let Some(archive) = &self.settings.archive else { return Ok(()) };
-        // One for all attempts, so that those which fail leave no further markers.
-        let id = host::random();
-        let mut backoff = PAUSE_MIN;
-        loop {
-            let facts = self.facts_other_than(None).await?;
-            let outcome = self.look(archive, facts, id).await;
-            self.archiving.search.conclude(archive, facts, outcome);
-            let is_settled = self.has_found_archive() && !facts.must_record;
-            let pause = if is_settled { LOOK_PERIOD } else { backoff };
-            backoff = if is_settled { PAUSE_MIN } else { (backoff * 2).min(PAUSE_MAX) };
-            host::select! {
-                biased;
-                changed = self.facts_other_than(Some(facts)) => backoff = changed.map(|_| PAUSE_MIN)?,
-                () = self.archiving.search.repeated.notified() => {}
-                () = sleep(pause) => {}
-            }
-        }
+fn facts(node: &Node) -> Result<Option<Facts>, Broken> {
+    let Some(store) = node.disk.store() else { return Ok(None) };
+    let first = first_shard_if_serving(node)?;
+    let record = known_record(node);
+    let has_archive = record.map_or_else(|| node.stamps().latest() > 0, |record| record.id.is_some());
+    let mut facts = Facts { store, record, has_archive, may_begin: false, must_record: false };
+    if let Some(first) = first {
+        facts.may_begin = !has_archive && super::may_stamp(node);
+        facts.must_record = record.is_none_or(|record| record.id.is_none()) && first.may_record()?;
     }
+    Ok(Some(facts))
+}
 
-    async fn facts_other_than(&self, known: Option<Facts>) -> Result<Facts, Broken> {
-        loop {
-            let heartbeat = self.reshaped.notified();
-            match self.facts()? {
-                Some(facts) if Some(facts) != known => return Ok(facts),
-                _ => heartbeat.await,
-            }
-        }
+/// A shard that serves has applied its log. So this node then knows its last stamp, and its record.
+fn first_shard_if_serving(node: &Node) -> Result<Option<Arc<Shard>>, Broken> {
+    let first = node.shard(0).filter(|first| first.serving().is_some());
+    if let Some(first) = &first {
+        learn_archive(node, first.read_row(&rows::ARCHIVE)?);
     }
+    Ok(first)
+}
 
-    fn facts(&self) -> Result<Option<Facts>, Broken> {
-        let Some(store) = self.disk.store() else { return Ok(None) };
-        let first = self.first_shard_if_serving()?;
-        let record = self.archive_record();
-        let has_archive = record.map_or_else(|| self.stamps().latest() > 0, |record| record.id.is_some());
-        let mut facts = Facts { store, record, has_archive, may_begin: false, must_record: false };
-        if let Some(first) = first {
-            facts.may_begin = !has_archive && self.may_stamp();
-            facts.must_record = record.is_none_or(|record| record.id.is_none()) && first.may_record()?;
-        }
-        Ok(Some(facts))
+async fn look(node: &Node, archive: &Archive, facts: Facts, id: u64) -> Result<Place, ArchiveError> {
+    if facts.may_begin {
+        archive.claim(facts.store).await?;
+    } else if !archive.is_of(facts.store, facts.record).await? {
+        return Ok(if facts.has_archive { Place::Missing } else { Place::NotBegun });
     }
-
-    /// A shard that serves has applied its log. So this node then knows its last stamp, and its record.
-    fn first_shard_if_serving(&self) -> Result<Option<Arc<Shard>>, Broken> {
-        let first = self.shard(0).filter(|first| first.serving().is_some());
-        if let Some(first) = &first {
-            self.learn_archive(first.read_row(&rows::ARCHIVE)?);
-        }
-        Ok(first)
+    if facts.must_record {
+        let record = ArchiveRecord::after(facts.record, facts.store, Some(id));
+        archive.put_marker(record).await?;
+        let _or_by_the_next_look = record_archive(node, record, Instant::now()).await;
     }
+    Ok(Place::Found)
+}
 
-    async fn look(&self, archive: &Archive, facts: Facts, id: u64) -> Result<Place, ArchiveError> {
-        if facts.may_begin {
-            archive.claim(facts.store).await?;
-        } else if !archive.is_of(facts.store, facts.record).await? {
-            return Ok(if facts.has_archive { Place::Missing } else { Place::NotBegun });
-        }
-        if facts.must_record {
-            let record = ArchiveRecord::after(facts.record, facts.store, Some(id));
-            archive.put_marker(record).await?;
-            let _or_by_the_next_look = self.record_archive(record, Instant::now()).await;
-        }
-        Ok(Place::Found)
-    }
-
-    /// Makes the archive in this node's settings that of the store, or records that it has none.
-    pub(crate) async fn switch_archive(&self, within: Duration) -> Result<(), Error> {
-        let deadline = Instant::now() + within;
-        let store =
-            self.disk.store().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
-        let known = self.archive_record();
-        let archive = self.settings.archive.as_ref();
-        let record = ArchiveRecord::after(known, store, archive.map(|_| host::random()));
-        let may_record = self.disk.version() >= RECORD_VERSION;
-        if let Some(archive) = archive {
-            // A repeated command adds a marker to the same archive, whose uploads go on.
-            let begin = async {
-                archive.claim(store).await?;
-                if may_record { archive.put_marker(record).await } else { Ok(()) }
-            };
-            let silent = |_| Error::unavailable(format_args!("the archive {archive} does not answer"));
-            tokio::time::timeout_at(deadline, begin).await.map_err(silent)?.map_err(Error::unavailable)?;
-        }
-        if may_record {
-            self.record_archive(record, deadline).await?;
-        }
-        self.archiving.search.repeat();
-        Ok(())
-    }
-
-    async fn record_archive(&self, record: ArchiveRecord, deadline: Instant) -> Result<(), Error> {
-        let recorded = self.ask_leader(0, |_| Request::RecordArchive(record), deadline).await;
-        recorded.map_err(|error| match error {
-            SplitError::Refused { reason, .. } => Error::Unavailable { reason },
-            SplitError::Store(error) => error,
-        })?;
-        self.learn_archive(Some(record));
-        Ok(())
-    }
-
-    /// Answers [`Request::RecordArchive`].
-    pub(in crate::replica) async fn commit_archive(
-        self: Arc<Self>,
-        record: ArchiveRecord,
-        responder: Responder,
-    ) -> Result<(), Broken> {
-        let first = self.first_shard_if_serving()?.filter(|first| first.store.id == record.store);
-        let is_outdated =
-            self.archive_record().is_some_and(|known| known != record && known.serial >= record.serial);
-        let entry = encode(&[(rows::ARCHIVE, Some(encode(&record)))].as_slice());
-        let answer = match first.and_then(|first| Some((first.replica.leading()?, first))) {
-            Some(_) if is_outdated => Answer::done(&Some("the store has recorded another archive meanwhile")),
-            Some((_, first)) if !first.may_record()? => {
-                Answer::retry("shard 0 has not reached version 4 of the store: its replicas must all be up")
-            }
-            Some((term, first)) if first.replica.propose(term, entry).await.is_ok() => {
-                self.learn_archive(Some(record));
-                Answer::done(&None::<String>)
-            }
-            _ => Answer::retry(format_args!("`{}` does not lead shard 0", self.context.me)),
+/// Makes the archive in this node's settings that of the store, or records that it has none.
+pub(crate) async fn switch_archive(node: &Node, within: Duration) -> Result<(), Error> {
+    let deadline = Instant::now() + within;
+    let store = node.disk.store().ok_or_else(|| Error::unavailable("this node knows no durable store"))?;
+    let known = known_record(node);
+    let archive = node.settings.archive.as_ref();
+    let record = ArchiveRecord::after(known, store, archive.map(|_| host::random()));
+    let may_record = node.disk.version() >= RECORD_VERSION;
+    if let Some(archive) = archive {
+        // A repeated command adds a marker to the same archive, whose uploads go on.
+        let begin = async {
+            archive.claim(store).await?;
+            if may_record { archive.put_marker(record).await } else { Ok(()) }
         };
-        answer.send(responder);
-        Ok(())
+        let silent = |_| Error::unavailable(format_args!("the archive {archive} does not answer"));
+        tokio::time::timeout_at(deadline, begin).await.map_err(silent)?.map_err(Error::unavailable)?;
     }
+    if may_record {
+        record_archive(node, record, deadline).await?;
+    }
+    node.archiving.search.repeat();
+    Ok(())
+}
+
+async fn record_archive(node: &Node, record: ArchiveRecord, deadline: Instant) -> Result<(), Error> {
+    let recorded = growth::ask_leader(node, 0, |_| Request::RecordArchive(record), deadline).await;
+    recorded.map_err(|error| match error {
+        SplitError::Refused { reason, .. } => Error::Unavailable { reason },
+        SplitError::Store(error) => error,
+    })?;
+    learn_archive(node, Some(record));
+    Ok(())
+}
+
+/// Answers [`Request::RecordArchive`].
+pub(in crate::replica) async fn commit_archive(
+    node: Arc<Node>,
+    record: ArchiveRecord,
+    responder: Responder,
+) -> Result<(), Broken> {
+    let first = first_shard_if_serving(&node)?.filter(|first| first.store.id == record.store);
+    let is_outdated =
+        known_record(&node).is_some_and(|known| known != record && known.serial >= record.serial);
+    let entry = encode(&[(rows::ARCHIVE, Some(encode(&record)))].as_slice());
+    let answer = match first.and_then(|first| Some((first.replica.leading()?, first))) {
+        Some(_) if is_outdated => Answer::done(&Some("the store has recorded another archive meanwhile")),
+        Some((_, first)) if !first.may_record()? => {
+            Answer::retry("shard 0 has not reached version 4 of the store: its replicas must all be up")
+        }
+        Some((term, first)) if first.replica.propose(term, entry).await.is_ok() => {
+            learn_archive(&node, Some(record));
+            Answer::done(&None::<String>)
+        }
+        _ => Answer::retry(format_args!("`{}` does not lead shard 0", node.context.me)),
+    };
+    answer.send(responder);
+    Ok(())
 }
 
 /// A look takes two small requests.

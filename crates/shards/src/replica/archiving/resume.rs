@@ -8,7 +8,7 @@ use bytes::Bytes;
 use netkernel::host;
 use tokio::time::sleep;
 
-use super::{Cursor, POLL, Uploader, entries};
+use super::{Cursor, POLL, Uploader, entries, record};
 use crate::archive::layout::{Image, Mark, Object};
 use crate::archive::{ArchiveError, Tail, Uploaded};
 use crate::disk::Broken;
@@ -56,8 +56,8 @@ pub(super) async fn commit_tails(uploader: Uploader<'_>, cursor: &Cursor<'_>) ->
         }
         // With a copy in every shard, the record outlasts a forced recovery of any of them.
         let stored = shard.read_row(&rows::ARCHIVE)?;
-        node.learn_archive(stored);
-        if let Some(record) = node.archive_record().filter(|record| Some(*record) != stored) {
+        record::learn_archive(node, stored);
+        if let Some(record) = record::known_record(node).filter(|record| Some(*record) != stored) {
             writes.push((rows::ARCHIVE, Some(encode(&record))));
         }
         match shard.replica.leading() {
