@@ -45,6 +45,7 @@ pub(crate) fn shards_inbox(messages: &[u8]) -> bool {
 pub(crate) fn operations(operations: &[u8]) -> bool {
     node::run(async |kernel| {
         let running = Running::open(kernel).await;
+        typed::declare_shelves(&running).await;
         let (lead, mut are_accepted) = (encode(&(LEAD, running.store_id().await, 0_u16)), true);
         for operation in parts(operations) {
             are_accepted &= running.call([&lead, operation].concat().into()).await.is_some();

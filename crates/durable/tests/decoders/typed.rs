@@ -1,9 +1,10 @@
 //! Passes an arbitrary state and its rows to a server that has collections.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use bytes::Bytes;
-use durable::{Log, Map, Value};
+use durable::{Feed, Log, Map, Value};
 use genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Tagged, Wire};
 use serde::{Deserialize, Serialize};
 use shards::encode;
@@ -34,6 +35,18 @@ pub(crate) fn state(input: &[u8]) -> bool {
         service.shutdown().await;
         read.is_ok_and(|rows| rows > 0)
     })
+}
+
+/// Gives imports and the readers of feeds a kind to work on, which is `shelves`.
+pub(super) async fn declare_shelves(running: &Running) {
+    let store = running.service.store().unwrap();
+    #[expect(deprecated, reason = "the store is open already")]
+    store.spawn("shelves", |_: &str| Shelf::default()).unwrap();
+    store
+        .declare_changes("shelves", Feed::new().consumer("mirror", async |_| Ok::<_, Infallible>(())))
+        .unwrap();
+    // The store's version rises, and the feed begins.
+    node::pass(WITHIN).await;
 }
 
 #[derive(Default, Serialize, Deserialize)]

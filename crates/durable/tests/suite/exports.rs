@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 use super::builds::on_build;
 use super::shelf::{KIND, Shelf, Step, Steps, build, kind};
 
-async fn keys(mut export: Backup, selection: &Selection) -> Vec<String> {
+pub(super) async fn keys(mut export: Backup, selection: &Selection) -> Vec<String> {
     let mut file = Vec::new();
     while let Some(chunk) = export.chunk().await.unwrap() {
         file.extend(chunk);

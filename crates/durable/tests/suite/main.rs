@@ -15,6 +15,7 @@ mod deletion;
 mod evolution;
 mod exports;
 mod failing;
+mod imports;
 mod indexes;
 mod input;
 mod isolation;
