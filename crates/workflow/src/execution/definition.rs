@@ -28,7 +28,7 @@ use crate::format::journal::check_name;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::readers::Readers;
 use crate::format::summary::{RunInfo, Status};
-use crate::format::ticket::Place;
+use crate::format::ticket::QueuePlace;
 use crate::format::timetable::Overlap;
 use crate::format::wire::{CheckFields, KIND_PREFIX, Signal};
 use crate::replay::Replay;
@@ -177,10 +177,10 @@ impl Definition {
     }
 
     /// Where a run with this input waits, if the kind has a queue.
-    pub(crate) fn place(&self, input: &Payload) -> Option<Place> {
+    pub(crate) fn place(&self, input: &Payload) -> Option<QueuePlace> {
         let (Admission { queue, tenant, priority }, system) = (&self.admission, self.store.system());
         let priority = priority.as_ref().and_then(|priority| priority(input, system)).unwrap_or(0);
-        let mut place = Place { queue: (*queue)?.to_owned(), tenant: String::new(), priority };
+        let mut place = QueuePlace { queue: (*queue)?.to_owned(), tenant: String::new(), priority };
         place.set_tenant(&tenant.as_ref().and_then(|tenant| tenant(input, system)).unwrap_or_default());
         Some(place)
     }

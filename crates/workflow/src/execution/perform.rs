@@ -16,7 +16,7 @@ use crate::format::fleet::TaskLimits;
 use crate::format::journal::Id;
 use crate::format::payload::Recorded;
 use crate::format::pending::Pending;
-use crate::format::ticket::Place;
+use crate::format::ticket::QueuePlace;
 use crate::replay::{Begin, Decision, End};
 
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Options {
     pub(crate) timeout: Option<Duration>,
     pub(crate) is_uncancellable: bool,
     /// Its queue is empty if it has none.
-    pub(crate) place: Place,
+    pub(crate) place: QueuePlace,
     /// Few operations have them.
     pub(crate) task_limits: Option<Box<TaskLimits>>,
 }

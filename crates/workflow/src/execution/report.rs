@@ -9,7 +9,7 @@ use crate::format::deaths::{Death, Process, Trial};
 use crate::format::payload::{BYTES_MAX, Recorded};
 use crate::format::pending::Thread;
 use crate::format::task::TaskRequest;
-use crate::format::ticket::Place;
+use crate::format::ticket::QueuePlace;
 use crate::format::wire::{RunAddr, Signal, Start};
 use crate::replay::Withdrawal;
 
@@ -38,7 +38,7 @@ pub(crate) enum Report {
     /// Its attempt still runs on another node.
     Continued,
     /// It needs a permit.
-    Want(Place),
+    Want(QueuePlace),
     /// The function keeps its attempt without polling it, beyond its time. It has the permit of this ticket.
     Overdue(u64),
     /// The call is sent as a message.

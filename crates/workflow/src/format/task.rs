@@ -13,7 +13,7 @@ use crate::format::failure::{Again, Failure};
 use crate::format::fleet::TaskLimits;
 use crate::format::journal::Nonce;
 use crate::format::payload::Payload;
-use crate::format::ticket::{Place, TENANT_BYTES_MAX, Ticket};
+use crate::format::ticket::{QueuePlace, TENANT_BYTES_MAX, Ticket};
 use crate::format::wire::KIND_PREFIX;
 
 /// A kind of tasks is the queue with this before its name.
@@ -32,7 +32,7 @@ pub(crate) struct TaskCall {
 
 /// From a function to its run: a task needs a worker.
 pub(crate) struct TaskRequest {
-    pub(crate) place: Place,
+    pub(crate) place: QueuePlace,
     pub(crate) call: TaskCall,
     pub(crate) limits: TaskLimits,
     /// With its id. The call then has no input.

@@ -6,7 +6,7 @@ use crate::format::failure::shortened;
 
 /// Where an operation or a run waits.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Place {
+pub(crate) struct QueuePlace {
     pub(crate) queue: String,
     pub(crate) tenant: String,
     pub(crate) priority: i32,
@@ -25,7 +25,7 @@ pub(crate) struct Ticket {
     pub(crate) is_granted: bool,
 }
 
-impl Place {
+impl QueuePlace {
     pub(crate) fn set_tenant(&mut self, tenant: &str) {
         self.tenant = tenant_name(tenant);
     }

@@ -16,7 +16,7 @@ use crate::format::features::Features;
 use crate::format::journal::{Id, Progress};
 use crate::format::payload::{BYTES_MAX, Payload};
 use crate::format::pending::{Pending, Runner, State};
-use crate::format::ticket::Place;
+use crate::format::ticket::QueuePlace;
 use crate::replay::{End, Withdrawal};
 use crate::server::{UPGRADE_PAUSE, calls, children, definition, holds, permits, stopping, tasks, typed};
 
@@ -187,7 +187,7 @@ impl Turn<'_> {
         self.pending(id).delay(Retry::default().backoff(delay, delay).delay(1), now_ms);
     }
 
-    fn want(&mut self, id: &Id, place: Place) {
+    fn want(&mut self, id: &Id, place: QueuePlace) {
         let now_ms = self.now_ms;
         if !Features::of(self.cx).queues {
             let pending = self.pending(id);
