@@ -14,7 +14,7 @@ struct Ban {
 const BANS: &[Ban] = &[
     Ban {
         files: |file| file.path.starts_with("crates/workflow/src/"),
-        words: &["== Sort::", "!= Sort::", "sort, Sort::"],
+        words: &["== Sort::", "!= Sort::", "sort, Sort::", "{ sort: Sort::"],
         comments: false,
         why: "the compiler would not show this to the author of a new sort: use a method of `format/sort.rs`",
     },

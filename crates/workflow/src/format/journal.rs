@@ -173,7 +173,7 @@ impl Entry {
     /// Whether it is a call or transaction whose handler has returned `Err`, so that nothing was committed.
     #[must_use]
     pub fn is_refused(&self) -> bool {
-        let replies = self.result.as_ref().ok().filter(|_| self.sort.has_replies());
+        let replies = self.result.as_ref().ok().filter(|_| self.sort.calls_servers());
         replies.is_some_and(|replies| matches!(replies.decode(), Ok(Err::<IgnoredAny, IgnoredAny>(_))))
     }
 

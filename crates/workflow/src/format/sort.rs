@@ -38,6 +38,7 @@ impl Sort {
     }
 
     /// Whether its attempts run the user's code, which may emit progress, and may have had an effect before any entry.
+    /// It is then executed and resumed as a step. Any other operation with attempts is executed as a transaction.
     pub(crate) fn runs_work(self) -> bool {
         match self {
             Step => true,
@@ -45,8 +46,8 @@ impl Sort {
         }
     }
 
-    /// Whether its result has the replies of handlers, which may have refused it.
-    pub(crate) fn has_replies(self) -> bool {
+    /// Whether it calls durable servers. Its result has their replies, which may be a refusal.
+    pub(crate) fn calls_servers(self) -> bool {
         match self {
             Transaction => true,
             Input | Signal | Wait | Step | Sleep | Child | Send | Value => false,
@@ -79,10 +80,7 @@ impl Sort {
 
     /// Whether it may change something outside its run.
     pub(crate) fn is_effect(self) -> bool {
-        match self {
-            Step | Transaction | Child | Send => true,
-            Input | Signal | Wait | Sleep | Value => false,
-        }
+        self.has_effect_before_entry() || self.commits_with_entry()
     }
 
     /// Whether it may take effect and still fail. Its idempotency key tells a repetition from a new use.
@@ -102,7 +100,7 @@ impl Sort {
     }
 
     /// Whether it only waits for an event, which may never come.
-    pub(crate) fn is_passive(self) -> bool {
+    pub(crate) fn only_waits(self) -> bool {
         match self {
             Wait | Sleep | Child => true,
             Input | Signal | Step | Transaction | Send | Value => false,

@@ -45,7 +45,7 @@ impl Replay {
 
     /// The entries up to the place `ignored` do not count.
     fn precedes_unreached(&self, id: &Id, ignored: usize) -> bool {
-        if id.sort.is_passive() || !self.rules.keep(Rule::SpareInserted) {
+        if id.sort.only_waits() || !self.rules.keep(Rule::SpareInserted) {
             return false;
         }
         let later = self.history.entries().iter().enumerate().skip(self.cursor.frontier.max(ignored) + 1);

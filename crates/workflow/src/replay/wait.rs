@@ -367,7 +367,7 @@ impl Replay {
     }
 
     fn has_committed(&self, id: &Id) -> bool {
-        let place = self.history.result(&id.name, id.nth).filter(|_| id.sort.has_replies());
+        let place = self.history.result(&id.name, id.nth).filter(|_| id.sort.calls_servers());
         let entry = place.map(|place| &self.history.entries()[place]);
         entry.is_some_and(|entry| entry.result.is_ok() && !entry.is_refused())
     }

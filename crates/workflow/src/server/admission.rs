@@ -128,13 +128,13 @@ pub(super) fn admit(server: &mut Server, unseen: usize, cx: &mut Cx<Server>) -> 
     if let Some(queue) = server.extras.admission.awaited_queue().filter(|queue| !is_declared(queue, cx)) {
         server.pause(&undeclared(queue), Until::OtherThan(definition(cx).process), cx);
     } else if !matches!(server.phase(), Phase::Waiting(_)) {
-        server.enter(Phase::Waiting(BTreeMap::new()), cx);
+        server.wait_for_admission(cx);
     }
     None
 }
 
 /// Its queue or its starter has answered, or a child needs its permits.
-pub(super) async fn go_on(server: &mut Server, seen: u64, cx: &mut Cx<Server>) {
+pub(super) async fn continue_admission(server: &mut Server, seen: u64, cx: &mut Cx<Server>) {
     if matches!(server.phase(), Phase::Waiting(_)) {
         server.wake(seen, cx).await;
     } else if advance(server, cx) {
@@ -232,7 +232,7 @@ pub(super) fn child_yielded(server: &mut Server, child: &str, cx: &mut Cx<Server
 /// The child may go on as soon as this run is admitted.
 pub(super) async fn admit_child(server: &mut Server, child: &str, ticket: u64, cx: &mut Cx<Server>) {
     server.extras.readmission.children.insert(hash(child), Child::Asking(ticket));
-    go_on(server, server.journal().len(), cx).await;
+    continue_admission(server, server.journal().len(), cx).await;
 }
 
 /// It also forgets those that it no longer waits for.
@@ -257,7 +257,7 @@ pub(super) async fn proceed(server: &mut Server, ticket: u64, cx: &mut Cx<Server
     if server.extras.readmission.stage == Stage::Asking(ticket) {
         cx.cancel_reminder(REQUEST);
         queue_again(server, cx);
-        go_on(server, server.journal().len(), cx).await;
+        continue_admission(server, server.journal().len(), cx).await;
     }
 }
 
@@ -302,7 +302,7 @@ pub(super) fn has_child(server: &Server, child: &str) -> bool {
 }
 
 /// The queues whose permits it or its ancestors hold.
-pub(super) fn permits(server: &Server) -> Vec<String> {
+pub(super) fn held_permits(server: &Server) -> Vec<String> {
     let own = server.extras.admission.ticket().map(|ticket| &ticket.queue);
     server.extras.permits.0.iter().chain(own).cloned().collect()
 }

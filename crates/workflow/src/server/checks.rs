@@ -216,6 +216,10 @@ impl Checks {
         }
     }
 
+    pub(super) fn clear_warning(&mut self) {
+        self.warning = None;
+    }
+
     pub(super) fn clear_warning_if(&mut self, is_outdated: impl FnOnce(&Warning) -> bool) {
         self.warning.take_if(|warning| is_outdated(warning));
     }

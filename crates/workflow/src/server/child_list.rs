@@ -19,7 +19,7 @@ use crate::format::wire::{Probe, Probed};
 pub(super) struct ChildList(Option<Log<String>>);
 
 impl ChildList {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(super) fn is_absent(&self) -> bool {
         self.0.is_none()
     }
 

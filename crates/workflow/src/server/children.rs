@@ -52,7 +52,7 @@ pub(super) fn start(turn: &mut Turn<'_>, id: &Id, run: &DurableAddr<Server>, sta
         if Features::of(turn.cx).deletion {
             turn.run.extras.children.add(child);
         }
-        origin.permits = admission::permits(turn.run);
+        origin.permits = admission::held_permits(turn.run);
         origin.resume =
             turn.choices().filter(|_| id.past.has_failed_child).map(|choices| choices.for_child(&id.name));
     } else {

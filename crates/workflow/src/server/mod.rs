@@ -2,7 +2,8 @@
 //!
 //! `run` is the core. Each other module has one subject, such as tasks, permits or schedules, and the compiler limits what it may touch:
 //!
-//! - It alone can change its own part of the state, because that is a type with private fields.
+//! - It alone can change its own part of the state, because that is a type with private fields. The core only resets it,
+//!   when the run starts or ends.
 //! - It reads the core through the methods of [`Server`], and asks the core to wake, pause or end the run.
 //! - It changes the journal only in a [`Turn`], which the function sees at once. The pending `operations` belong to all modules.
 //!

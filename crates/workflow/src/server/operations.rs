@@ -32,7 +32,7 @@ pub(super) struct Spill {
 }
 
 impl Operations {
-    /// `None` if another operation has its name now.
+    /// `None` unless this very operation is pending. Another may have its name now.
     pub(super) fn of(&self, id: &Id) -> Option<&Pending> {
         self.get(&id.name).filter(|pending| pending.is(id))
     }

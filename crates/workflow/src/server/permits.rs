@@ -58,7 +58,7 @@ pub(super) async fn grant(server: &mut Server, Grant { ticket, operation }: Gran
     server.change(cx, |_| ());
     match operation {
         Some(_) => server.wake(seen, cx).await,
-        None => admission::go_on(server, seen, cx).await,
+        None => admission::continue_admission(server, seen, cx).await,
     }
 }
 

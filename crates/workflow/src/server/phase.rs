@@ -49,8 +49,8 @@ pub(super) enum Until {
 /// What happens in place of an illegal change of phase.
 pub(super) struct Illegal {
     pub(super) reason: String,
-    /// A run in progress pauses until an operator acts. Any other key keeps its phase, because a pause would replace its outcome or its input.
-    pub(super) pauses_until: Option<Until>,
+    /// Only a run in progress pauses. Any other key keeps its phase, because a pause would replace its outcome or its input.
+    pub(super) pauses: bool,
 }
 
 impl Phase {
@@ -74,7 +74,7 @@ impl Phase {
                 self.name(),
                 next.name()
             ),
-            pauses_until: self.is_in_progress().then_some(Until::Time(u64::MAX)),
+            pauses: self.is_in_progress(),
         })
     }
 
@@ -115,16 +115,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_illegal_transition_pauses_a_run_for_good_and_leaves_an_outcome_alone() {
+    fn an_illegal_transition_pauses_a_run_and_leaves_an_outcome_alone() {
         let illegal = Phase::Active.check_transition(&Phase::Absent).expect_err("it has not ended");
         assert!(illegal.reason.starts_with("a run cannot go from active to absent"), "{}", illegal.reason);
-        assert!(matches!(illegal.pauses_until, Some(Until::Time(u64::MAX))));
-        let paused = Phase::Paused { reason: illegal.reason, until: Until::Time(u64::MAX) };
+        assert!(illegal.pauses);
+        let paused = Phase::Paused { reason: illegal.reason, until: Until::OtherThan(1) };
         assert!(Phase::Active.check_transition(&paused).is_ok());
 
         let ended = Phase::Ended { at_ms: 0, outcome: Ok(Payload::unit()) };
-        assert!(
-            ended.check_transition(&Phase::Active).expect_err("it was not resumed").pauses_until.is_none()
-        );
+        assert!(!ended.check_transition(&Phase::Active).expect_err("it was not resumed").pauses);
     }
 }

@@ -109,7 +109,7 @@ async fn resume_ended(server: &mut Server, choices: &Resume, cx: &mut Cx<Server>
         (None, Phase::Ended { outcome: Err(failure), .. }) => format!("after: {failure}"),
         (None, _) => unreachable!("only a failure is resumed"),
     };
-    server.note_resume(rewind, &text, cx).await;
+    server.note_resume(rewind, &text, cx).await?;
     cx.cancel_reminder(TIMER);
     admission::ask_after_resume(server, cx).await;
     server.replay(cx).await;
@@ -120,7 +120,7 @@ async fn resume_ended(server: &mut Server, choices: &Resume, cx: &mut Cx<Server>
 async fn resume_paused(server: &mut Server, choices: &Resume, cx: &mut Cx<Server>) -> Result<Resumed, Error> {
     let (rewind, resumed) = plans::plan(server, choices, cx).await?;
     if !choices.is_dry_run {
-        server.note_resume(rewind, "with further choices", cx).await;
+        server.note_resume(rewind, "with further choices", cx).await?;
         cx.cancel_reminder(PAUSED_REMINDER);
         server.replay(cx).await;
     }

@@ -14,7 +14,7 @@ use crate::format::summary::Warning;
 use crate::format::wire::{Alarm, Launch, Origin, RunEnded, Signal, Start};
 use crate::replay::UNREAD_BYTES_MAX;
 use crate::server::admission::{self, InheritedPermits};
-use crate::server::schedule::{Line, StoredTimetable};
+use crate::server::schedule::{StoredTimetable, WaitingResumes};
 use crate::server::{
     Phase, Server, TIMER, check_input, definition, notify_parent, now_ms, own_key, resumes, typed, views,
 };
@@ -39,7 +39,7 @@ impl Server {
         if matches!(self.phase, Phase::Absent) {
             // The key of a deleted schedule becomes that of a run.
             self.extras.timetable = StoredTimetable::default();
-            self.extras.line = Line::default();
+            self.extras.line = WaitingResumes::default();
             (self.started_ms, self.parent, self.trace) = (now_ms(cx), parent, trace);
             if self.trace.is_empty() {
                 self.trace = trace::encode(&trace::begin("workflow start", cx.key())).into();
@@ -185,6 +185,11 @@ impl Server {
     /// A message from another server has no caller who could get the error.
     pub(super) fn report_rejection(&mut self, message: &str, error: &Error, cx: &mut Cx<Self>) {
         self.report_loss(&format!("{message} was rejected: {error}"), 1, cx);
+        self.expire_lone_warning(cx);
+    }
+
+    /// A key without a run exists only for as long as its warning is reported.
+    pub(super) fn expire_lone_warning(&self, cx: &mut Cx<Self>) {
         if matches!(self.phase, Phase::Absent) && self.journal.is_empty() && self.checks.warning().is_some() {
             cx.remind(TIMER, Warning::LIFE, Alarm::Expired);
         }

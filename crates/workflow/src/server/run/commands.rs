@@ -179,7 +179,14 @@ impl Server {
     }
 
     /// The run then waits to be replayed.
-    pub(in crate::server) async fn note_resume(&mut self, rewind: Rewind, text: &str, cx: &mut Cx<Self>) {
+    pub(in crate::server) async fn note_resume(
+        &mut self,
+        rewind: Rewind,
+        text: &str,
+        cx: &mut Cx<Self>,
+    ) -> Result<(), Error> {
+        self.enter(Phase::Waiting(BTreeMap::new()), cx)
+            .ok_or_else(|| Error::invalid("it cannot be resumed from its phase"))?;
         let policy = self.policy();
         self.progress
             .discard_voided(&mut self.extras.stale_progress, &self.journal, &rewind, policy, cx)
@@ -194,8 +201,8 @@ impl Server {
         self.extras.resumed.push(self.journal.push(note));
         self.checks.resume();
         self.losses = 0;
-        self.enter(Phase::Waiting(BTreeMap::new()), cx);
         definition(cx).statistics.series("resume").start().end(None);
+        Ok(())
     }
 
     /// Each child gets a message, which follows the one that has started it.
@@ -265,7 +272,7 @@ impl Server {
         }
         self.journal.keep_last(0);
         self.unread_bytes = 0;
-        self.checks.clear_warning_if(|_| true);
+        self.checks.clear_warning();
         self.extras.commands = AppliedCommands::default();
         cx.cancel_reminder(TIMER);
         overlap::watch_open_runs(self, cx);

@@ -13,7 +13,7 @@ use crate::server::{Server, definition};
 
 /// Its methods take the stored executors: the executions that may have attempts, the latest last.
 #[derive(Default)]
-pub(super) struct Function {
+pub(super) struct LoadedFunction {
     running: Option<Running>,
     /// Since the server was loaded, it has told an earlier execution to end its attempts.
     has_dismissed: bool,
@@ -33,7 +33,7 @@ impl Drop for Running {
     }
 }
 
-impl Function {
+impl LoadedFunction {
     /// `None` if it is not in memory.
     pub(super) fn execution(&self) -> Option<&Arc<Execution>> {
         self.running.as_ref().map(|running| &running.execution)

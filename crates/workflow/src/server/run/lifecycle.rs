@@ -137,7 +137,7 @@ impl Server {
     }
 
     fn execute(&mut self, entries: Vec<Entry>, unseen: usize, cx: &mut Cx<Self>) {
-        if cx.is_read_only() {
+        if cx.is_read_only() || !self.may_enter(&Phase::Active, cx) {
             return;
         }
         let Some(unseen) = admission::admit(self, unseen, cx) else { return };
@@ -157,7 +157,7 @@ impl Server {
         let execution =
             Execution::new(Arc::clone(&definition), (key.clone(), self.nonce), replay, Some(request_flush));
         self.function.begin(&execution, &mut self.extras.executors, cx);
-        execution.lock().permits = admission::permits(self);
+        execution.lock().permits = admission::held_permits(self);
         self.extras.large.abandon_upload();
         cx.remind_after_loss(LOST, Alarm::Lost);
         self.change(cx, |_| ());
@@ -238,25 +238,34 @@ impl Server {
     }
 
     /// Every change of the phase goes through here. Returns the previous phase, or `None` if the change is illegal.
-    pub(in crate::server) fn enter(&mut self, next: Phase, cx: &mut Cx<Self>) -> Option<Phase> {
+    #[must_use]
+    pub(super) fn enter(&mut self, next: Phase, cx: &mut Cx<Self>) -> Option<Phase> {
         self.may_enter(&next, cx).then(|| std::mem::replace(&mut self.phase, next))
     }
 
     /// An illegal change is a bug of the engine. It pauses the run, and fails any test.
-    fn may_enter(&mut self, next: &Phase, cx: &mut Cx<Self>) -> bool {
-        let Err(Illegal { reason, pauses_until }) = self.phase.check_transition(next) else { return true };
+    pub(super) fn may_enter(&mut self, next: &Phase, cx: &mut Cx<Self>) -> bool {
+        let Err(Illegal { reason, pauses }) = self.phase.check_transition(next) else { return true };
         debug_assert!(false, "{reason}");
-        tracing::error!(run = own_key(cx), reason, "a workflow has stopped at an illegal change of phase");
+        tracing::error!(run = own_key(cx), reason, "a workflow has refused an illegal change of phase");
         self.checks.warn(&reason, cx);
-        if let Some(until) = pauses_until {
-            self.pause(&reason, until, cx);
+        if pauses {
+            self.pause(&reason, Until::OtherThan(definition(cx).process), cx);
         }
+        self.expire_lone_warning(cx);
         false
     }
 
+    /// Its function is not in memory, and may not run yet.
+    pub(in crate::server) fn wait_for_admission(&mut self, cx: &mut Cx<Self>) {
+        let _a_refusal_is_reported = self.enter(Phase::Waiting(BTreeMap::new()), cx);
+    }
+
     fn leave(&mut self, phase: Phase, cx: &mut Cx<Self>) {
+        if self.enter(phase, cx).is_none() {
+            return;
+        }
         self.stop_function(cx);
-        self.enter(phase, cx);
         cx.cancel_reminder(LOST);
         admission::yield_if_idle(self, cx);
     }

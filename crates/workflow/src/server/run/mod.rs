@@ -21,7 +21,7 @@ use genserver::Wire;
 use serde::{Deserialize, Deserializer, Serialize};
 use values::cbor::Form;
 
-use self::function::Function;
+use self::function::LoadedFunction;
 pub(super) use self::turn::Turn;
 use self::waiters::Waiters;
 use super::admission::{self, InheritedPermits, OwnPermit, Readmission};
@@ -34,7 +34,7 @@ use super::operations::{Operations, Spill};
 use super::phase::{Phase, Until};
 use super::progress::ProgressLog;
 use super::resumes::HeldResume;
-use super::schedule::{Line, StoredTimetable};
+use super::schedule::{StoredTimetable, WaitingResumes};
 use super::stopping::StoppingAttempts;
 use super::tasks::{Checkpoints, TaskCalls, Unreported};
 use super::views::StoredView;
@@ -76,7 +76,7 @@ pub(crate) struct Server {
     #[serde(default, skip_serializing_if = "Extras::is_empty", deserialize_with = "if_named")]
     pub(super) extras: Extras,
     #[serde(skip)]
-    function: Function,
+    function: LoadedFunction,
     #[serde(skip)]
     waiters: Waiters,
     #[serde(skip)]
@@ -94,7 +94,7 @@ pub(super) struct Extras {
     spill: Option<Spill>,
     #[serde(skip_serializing_if = "Large::is_empty")]
     pub(super) large: Large,
-    #[serde(skip_serializing_if = "ChildList::is_empty")]
+    #[serde(skip_serializing_if = "ChildList::is_absent")]
     pub(super) children: ChildList,
     #[serde(skip_serializing_if = "OwnPermit::is_empty")]
     pub(super) admission: OwnPermit,
@@ -104,8 +104,8 @@ pub(super) struct Extras {
     pub(super) permits: InheritedPermits,
     #[serde(skip_serializing_if = "StoredTimetable::is_empty")]
     pub(super) timetable: StoredTimetable,
-    #[serde(skip_serializing_if = "Line::is_empty")]
-    pub(super) line: Line,
+    #[serde(skip_serializing_if = "WaitingResumes::is_absent")]
+    pub(super) line: WaitingResumes,
     /// The one that has started this run.
     #[serde(skip_serializing_if = "Option::is_none")]
     schedule: Option<RunAddr>,
@@ -120,7 +120,7 @@ pub(super) struct Extras {
     stale_progress: Vec<u64>,
     #[serde(skip_serializing_if = "AppliedCommands::is_empty")]
     pub(super) commands: AppliedCommands,
-    #[serde(skip_serializing_if = "TaskCalls::is_empty")]
+    #[serde(skip_serializing_if = "TaskCalls::is_absent")]
     pub(super) task_calls: TaskCalls,
     /// They outlast the end of the run.
     #[serde(skip_serializing_if = "StoppingAttempts::is_empty")]
@@ -131,7 +131,7 @@ pub(super) struct Extras {
     #[serde(skip_serializing_if = "is_default")]
     pub(super) unreported: Unreported,
     /// They need version 5 too.
-    #[serde(skip_serializing_if = "Checkpoints::is_empty")]
+    #[serde(skip_serializing_if = "Checkpoints::is_absent")]
     pub(super) checkpoints: Checkpoints,
 }
 
@@ -320,22 +320,22 @@ impl Extras {
         executors.is_empty()
             && spill.is_none()
             && large.is_empty()
-            && children.is_empty()
+            && children.is_absent()
             && admission.is_empty()
             && is_default(readmission)
             && permits.is_empty()
             && timetable.is_empty()
-            && line.is_empty()
+            && line.is_absent()
             && schedule.is_none()
             && resumed.is_empty()
             && !is_deleting
             && stale_progress.is_empty()
             && commands.is_empty()
-            && task_calls.is_empty()
+            && task_calls.is_absent()
             && stopping.is_empty()
             && view.is_empty()
             && is_default(unreported)
-            && checkpoints.is_empty()
+            && checkpoints.is_absent()
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) struct StoredTimetable(Option<Box<Timetable>>);
 /// A schedule's resumed runs that wait for their turn, by key, with the tickets of their requests.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Line(Option<Map<String, u64>>);
+pub(super) struct WaitingResumes(Option<Map<String, u64>>);
 
 impl StoredTimetable {
     pub(super) fn is_empty(&self) -> bool {
@@ -50,8 +50,8 @@ impl StoredTimetable {
     }
 }
 
-impl Line {
-    pub(super) fn is_empty(&self) -> bool {
+impl WaitingResumes {
+    pub(super) fn is_absent(&self) -> bool {
         self.0.is_none()
     }
 }

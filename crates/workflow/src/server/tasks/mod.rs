@@ -47,7 +47,7 @@ use crate::replay::End;
 pub(super) struct TaskCalls(Option<Log<TaskCall>>);
 
 impl TaskCalls {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(super) fn is_absent(&self) -> bool {
         self.0.is_none()
     }
 

@@ -18,7 +18,7 @@ use crate::server::Server;
 pub(in crate::server) struct Checkpoints(Option<Map<String, Payload>>);
 
 impl Checkpoints {
-    pub(in crate::server) fn is_empty(&self) -> bool {
+    pub(in crate::server) fn is_absent(&self) -> bool {
         self.0.is_none()
     }
 }
