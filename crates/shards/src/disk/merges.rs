@@ -43,13 +43,13 @@ impl Disk {
             return Ok(false);
         }
         let mut contents = locked(&self.contents);
-        let (folder, mut replaced) =
-            (contents.tables.folder.clone(), std::mem::take(&mut contents.tables.replaced));
+        let folder = contents.tables.folder.clone();
+        let mut replaced = contents.tables.begin_removal();
         // Removing a large file takes long.
         drop(contents);
         folder.remove_unread(&mut replaced).map_err(|error| self.health.fail_rows(&error))?;
         let mut contents = locked(&self.contents);
-        contents.tables.replaced.append(&mut replaced);
+        contents.tables.end_removal(replaced);
         self.room.set_files(contents.file_usage());
         let tables = Vec::from_iter(contents.tables.all().map(|(number, listed)| (number, listed.clone())));
         drop(contents);

@@ -22,8 +22,11 @@ fn value(number: u32) -> Bytes {
 
 /// Logs and applies an entry that sets or deletes rows. Those from number 1,000 on have 64 kB.
 fn apply(machine: &Machine, numbers: impl IntoIterator<Item = u32>, is_set: bool) {
-    let writes =
-        Vec::from_iter(numbers.into_iter().map(|number| (key(number), is_set.then(|| value(number)))));
+    let writes = numbers.into_iter().map(|number| (key(number), is_set.then(|| value(number))));
+    apply_writes(machine, &Vec::from_iter(writes));
+}
+
+fn apply_writes(machine: &Machine, writes: &[(Bytes, Option<Bytes>)]) {
     let index = machine.applied().position.unwrap().index + 1;
     let position = Position { term: machine.log.state().vote.unwrap().term, index };
     let entry = Entry { position, payload: Payload::Command(encode(&writes)) };
@@ -338,6 +341,48 @@ fn a_whole_merge_and_a_renewal_leave_no_byte_of_a_deleted_row() {
     disk.renew_journal().unwrap();
     rewrite(&disk);
     assert_eq!([0, 1, 2, 3].map(has_bytes_of), [true, false, true, false]);
+}
+
+#[test]
+fn a_whole_merge_and_a_renewal_leave_no_byte_of_an_overwritten_row() {
+    let _process = Volume::new(11).mount().enter();
+    let (disk, machine) = upgraded();
+    store(&machine, 0..2, true);
+    apply_writes(&machine, &[(key(1), Some(value(2)))]);
+    store(&machine, [3], true);
+    disk.journal.flush().unwrap();
+    make_overdue(&disk);
+    settle(&disk);
+    assert!(has_bytes_of(1));
+    disk.renew_journal().unwrap();
+    rewrite(&disk);
+    assert_eq!([0, 1, 2, 3].map(has_bytes_of), [true, false, true, true]);
+}
+
+#[test]
+fn the_space_of_replaced_files_counts_as_returning_while_they_are_removed() {
+    let _process = Volume::new(11).mount().enter();
+    let (disk, machine) = upgraded();
+    store(&machine, 0..2, true);
+    store(&machine, 0..2, true);
+    make_overdue(&disk);
+    let replaced_bytes = || locked(&disk.contents).file_usage().replaced_bytes;
+    while replaced_bytes() == 0 {
+        assert!(disk.merge().unwrap());
+    }
+    let before = replaced_bytes();
+    let files = locked(&disk.contents).tables.begin_removal();
+    assert_eq!(replaced_bytes(), before);
+    locked(&disk.contents).tables.end_removal(files);
+    settle(&disk);
+    assert_eq!(replaced_bytes(), 0);
+}
+
+/// As if the table had had its newer files since 1970.
+fn make_overdue(disk: &Disk) {
+    let tables = &mut locked(&disk.contents).tables;
+    let (number, listed) = tables.all().next().map(|(number, listed)| (number, listed.clone())).unwrap();
+    tables.replace(number, (*listed.stack).clone(), listed.unmerged_since_ms.map(|_| 0));
 }
 
 fn rewrite(disk: &Disk) {

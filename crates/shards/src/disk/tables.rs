@@ -21,7 +21,9 @@ pub(super) struct Tables {
     /// Files that only the stored lists still have.
     unlisted: Vec<Arc<SortedFile>>,
     /// Files that no stored list has. Each is removed when its last reader has gone.
-    pub(super) replaced: Vec<Arc<SortedFile>>,
+    replaced: Vec<Arc<SortedFile>>,
+    /// The size of those that are being removed.
+    removing_bytes: u64,
 }
 
 /// One table.
@@ -45,7 +47,14 @@ impl Tables {
             let stack = Arc::new(Stack::new(files, None));
             by_number.insert(number, Listed { stack, unmerged_since_ms, ..Listed::default() });
         }
-        Ok(Self { folder, by_number, changed: BTreeSet::new(), unlisted: Vec::new(), replaced: Vec::new() })
+        Ok(Self {
+            folder,
+            by_number,
+            changed: BTreeSet::new(),
+            unlisted: Vec::new(),
+            replaced: Vec::new(),
+            removing_bytes: 0,
+        })
     }
 
     /// Removes what a crash has left.
@@ -140,6 +149,18 @@ impl Tables {
         self.replaced.append(&mut self.unlisted);
     }
 
+    /// The files to remove. Their space counts as returning until [`end_removal`](Self::end_removal).
+    pub(super) fn begin_removal(&mut self) -> Vec<Arc<SortedFile>> {
+        self.removing_bytes = size(&self.replaced);
+        std::mem::take(&mut self.replaced)
+    }
+
+    /// `kept` are those that still have a reader.
+    pub(super) fn end_removal(&mut self, kept: Vec<Arc<SortedFile>>) {
+        self.removing_bytes = 0;
+        self.replaced.extend(kept);
+    }
+
     /// Lets go of an older transaction of `state.redb`. Once the store has sorted files, a table there gets no more rows.
     pub(super) fn forget_bases(&mut self, has_sorted_files: bool) {
         for listed in
@@ -156,7 +177,8 @@ impl Tables {
     }
 
     pub(super) fn usage(&self) -> FileUsage {
-        let mut usage = FileUsage { replaced_bytes: size(&self.replaced), ..FileUsage::default() };
+        let mut usage =
+            FileUsage { replaced_bytes: size(&self.replaced) + self.removing_bytes, ..FileUsage::default() };
         for files in self.by_number.values().map(|listed| listed.stack.files()) {
             usage.listed_bytes += size(files);
             usage.hidden_bytes += hidden_bytes(files);
