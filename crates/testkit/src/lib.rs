@@ -6,7 +6,7 @@
 //! |---|---|
 //! | [`Process`] | a child process: its input, output, log, signals and resource usage |
 //! | [`S3Server`] | a real S3 server on the loopback interface |
-//! | [`Site`] | nodes that keep their ports and data folders across restarts, and the command line that asks them |
+//! | [`Fleet`] | nodes that keep their ports and data folders across restarts, and the command line that asks them |
 //! | [`Network`] | a network namespace for each host, behind a router that can drop or delay packets |
 //! | [`Port`], [`free_ports`] | ports that no other test uses |
 //! | [`until`] | polling for a condition |
@@ -16,11 +16,11 @@
 #[cfg(feature = "tokio")]
 mod asynchronous;
 pub mod corpus;
+mod fleet;
 mod network;
 mod ports;
 mod process;
 mod s3;
-mod site;
 mod usage;
 mod wait;
 
@@ -31,13 +31,13 @@ pub use rustix::process::Signal;
 
 #[cfg(feature = "tokio")]
 pub use self::asynchronous::{eventually, in_time, until_ok};
+pub use self::fleet::Fleet;
 pub use self::network::{Network, address};
 pub use self::ports::{Port, free_ports};
 #[cfg(unix)]
 pub use self::process::signal;
 pub use self::process::{Process, output, this_test};
 pub use self::s3::S3Server;
-pub use self::site::Site;
 pub use self::wait::{PATIENCE, poll_pause, until};
 
 /// Reports that this machine cannot run a test.

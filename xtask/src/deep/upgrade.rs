@@ -96,7 +96,7 @@ fn repeat(
 fn upgrade(builds: &[Build; 2], folder: &Path, total: &mut Work) -> Result<()> {
     let [released, today] = builds;
     let mut ring = Ring::form(builds, folder)?;
-    let mut clients = Clients::start(builds, &ring.site)?;
+    let mut clients = Clients::start(builds, &ring.fleet)?;
     // The first report comes when the workers have joined and opened everything.
     let first = clients.report()?;
     ensure!(first.failed() == 0, "at the start: {}", first.failures());

@@ -62,11 +62,11 @@ async fn follow_under_load() {
     let voters: Vec<String> = ["a", "b", "c"].map(String::from).into();
     let program = declared("load", &place.cookie().display().to_string(), &voters).durable("a").weight(0);
     let program = program.data_dir(place.path().join("load")).start().await.unwrap();
-    let mut site = Site { place: &place, nodes: Vec::new(), voters, seed: program.address().to_string() };
+    let mut drill = Drill { place: &place, nodes: Vec::new(), voters, seed: program.address().to_string() };
     for id in ["a", "b", "c"] {
-        site.add(id).await;
+        drill.add(id).await;
     }
-    let locks = in_time(program.locks(&site.voters).lease(LEASE).into_future()).await.unwrap();
+    let locks = in_time(program.locks(&drill.voters).lease(LEASE).into_future()).await.unwrap();
     let held = locks.write("held").await.unwrap();
     let named = program.servers().spawn_unnamed(Counter::default()).await.unwrap();
     program.names().unwrap().register(KIND, &named).await.unwrap();
@@ -76,7 +76,7 @@ async fn follow_under_load() {
         let excused = unagreed(&place).len();
         let mut load = Load::start(&program, format!("{runbook:?}"), counters).await;
         load.take_turns(locks.clone());
-        site.follow(runbook).await;
+        drill.follow(runbook).await;
         let registered = Arc::clone(&load.registered);
         let (written, unreadable, counted) = load.finish().await;
         let registered = std::mem::take(&mut *registered.lock().unwrap());
@@ -108,7 +108,7 @@ async fn follow_under_load() {
         let names = program.names().unwrap();
         let is_found = async || matches!(names.whereis::<Counter>(KIND).await, Ok(Some(_)));
         eventually("the name is found", is_found).await;
-        for node in &site.nodes {
+        for node in &drill.nodes {
             let knows_group = async || node.data(&["groups"]).await.to_string().contains(KIND);
             eventually("every node knows the group", knows_group).await;
         }
@@ -122,7 +122,7 @@ async fn follow_under_load() {
             );
         }
     }
-    eventually("doctor finds nothing", async || site.nodes[0].run(&["doctor", "--strict"]).await.success)
+    eventually("doctor finds nothing", async || drill.nodes[0].run(&["doctor", "--strict"]).await.success)
         .await;
 }
 
@@ -145,14 +145,14 @@ async fn assert_registered(program: &Cluster, registered: BTreeMap<String, u64>,
 }
 
 /// The nodes, and the operator who runs commands on them.
-struct Site<'a> {
+struct Drill<'a> {
     place: &'a Place,
     nodes: Vec<Node<'a>>,
     voters: Vec<String>,
     seed: String,
 }
 
-impl Site<'_> {
+impl Drill<'_> {
     async fn follow(&mut self, runbook: Runbook) {
         match runbook {
             Runbook::RestartWithDisks | Runbook::RestartWithEmptyDisks => {

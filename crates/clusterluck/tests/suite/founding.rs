@@ -1,13 +1,13 @@
 //! Who founds a store, and what happens when a cluster has two.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use clusterluck::app::{App, Node};
 use clusterluck::durable::{self, Error, Settings};
 use clusterluck::genserver::Executed;
 use clusterluck::netkernel::MemoryNetwork;
 use clusterluck::{Builder, LocksError};
-use sim::{Machine, Nodes, SECOND, Simulation, World};
+use sim::{Machine, SECOND, Simulation, World};
 
 use crate::common::{builder, cookie};
 
@@ -27,11 +27,7 @@ const SEEDS: (&str, &str) = ("MEET", "n1:7000,n2:7000,n3:7000");
 const FOUNDER: (&str, &str) = ("DURABLE", "n1");
 const ALL: [&str; 3] = ["n1", "n2", "n3"];
 
-struct Site {
-    world: World,
-    nodes: Nodes<Node>,
-    next: Arc<Mutex<Setup>>,
-}
+type Site = crate::simulated::Site<Node, Setup>;
 
 async fn boot(setup: Setup) -> sim::Result<Node> {
     let machine = Machine::current().unwrap();
@@ -55,10 +51,8 @@ async fn boot(setup: Setup) -> sim::Result<Node> {
 /// Runs a test after three nodes have stored the number 500, and were killed.
 fn after_a_stop<F: Future<Output = ()> + Send + 'static>(test: fn(Site) -> F) {
     let run = move |world: World| async move {
-        let next = Arc::new(Mutex::new(with(&[SEEDS, FOUNDER])));
-        let shared = Arc::clone(&next);
-        let nodes = world.start(3, move |_: Builder| boot(shared.lock().unwrap().clone())).await?;
-        let site = Site { world, nodes, next };
+        let site =
+            Site::with_setup(&world, 3, with(&[SEEDS, FOUNDER]), |_: Builder, setup| boot(setup)).await?;
         site.set("n1", 500).await?;
         site.world.run_for(10 * SECOND).await;
         ALL.iter().for_each(|node| site.world.kill(node));
@@ -73,7 +67,7 @@ fn after_a_stop<F: Future<Output = ()> + Send + 'static>(test: fn(Site) -> F) {
 impl Site {
     /// Starts or restarts nodes, and gives them time to meet.
     async fn start(&self, nodes: &[&str], setup: Setup) {
-        *self.next.lock().unwrap() = setup;
+        self.change_setup(|next| *next = setup);
         for node in nodes {
             self.world.kill(node);
             self.world.restart(node);

@@ -50,6 +50,9 @@ mod program_metrics;
 mod regions;
 mod releases;
 mod seeds;
+#[cfg(all(feature = "durable", feature = "sim"))]
+#[path = "../../../sim/tests/shared/site.rs"]
+mod simulated;
 #[cfg(all(feature = "sim", feature = "table"))]
 mod table_faults;
 #[cfg(feature = "table")]

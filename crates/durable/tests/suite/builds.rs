@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
 use durable::{Contents, Settings, Store};
-use sim::{Nodes, SECOND, World};
+use sim::{SECOND, World};
 
 use super::node::{self, Builder};
 use super::one_seed::in_a_world;
@@ -27,11 +27,7 @@ impl Deref for App {
 }
 
 /// Nodes whose build a test can change.
-pub(super) struct Site {
-    pub(super) world: World,
-    nodes: Nodes<App>,
-    next: Arc<Mutex<(Build, Settings)>>,
-}
+pub(super) type Site = crate::simulated::Site<App, (Build, Settings)>;
 
 impl Site {
     /// `backup` is restored on the first node.
@@ -53,10 +49,8 @@ impl Site {
     ) -> sim::Result<Self> {
         // So every test shows that the trusted types read back.
         world.set_limit("bytes of a value that is not read back", 1);
-        let next = Arc::new(Mutex::new(program));
-        let shared = Arc::clone(&next);
-        let program = move |builder: Builder| {
-            let ((build, settings), backup) = (shared.lock().unwrap().clone(), Arc::clone(&backup));
+        let boot = move |builder: Builder, (build, settings): (Build, Settings)| {
+            let backup = Arc::clone(&backup);
             async move {
                 let member = node::start(builder).await?;
                 let id = member.caller().system().node().clone();
@@ -68,7 +62,7 @@ impl Site {
                 Ok(app)
             }
         };
-        let site = Self { world: world.clone(), nodes: world.start(count, program).await?, next };
+        let site = Self::with_setup(world, count, program, boot).await?;
         site.with(async |store| store.ready(30 * SECOND).await).await?;
         Ok(site)
     }
@@ -83,8 +77,7 @@ impl Site {
 
     /// The next start of a node runs this program.
     pub(super) fn prepare(&self, build: Build, settings: impl FnOnce(Settings) -> Settings) {
-        let next = &mut *self.next.lock().unwrap();
-        *next = (build, settings(next.1.clone()));
+        self.change_setup(|next| *next = (build, settings(next.1.clone())));
     }
 
     /// Restarts all nodes at once with a build.
@@ -120,14 +113,6 @@ impl Site {
     pub(super) async fn problems_of(&self, node: &str) -> String {
         let status = self.on(node, |app| async move { app.store.status() }).await.unwrap().unwrap();
         status.problems.iter().map(|problem| format!("{problem:?}\n")).collect()
-    }
-}
-
-impl Deref for Site {
-    type Target = Nodes<App>;
-
-    fn deref(&self) -> &Nodes<App> {
-        &self.nodes
     }
 }
 

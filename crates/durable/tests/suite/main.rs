@@ -35,6 +35,8 @@ mod rules;
 mod shelf;
 mod shortcuts;
 mod signatures;
+#[path = "../../../sim/tests/shared/site.rs"]
+mod simulated;
 mod snapshots;
 mod sorting;
 mod splits;

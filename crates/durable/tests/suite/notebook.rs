@@ -1,6 +1,5 @@
 //! A durable server that does what its messages say, and clusters that run it.
 
-use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -193,14 +192,11 @@ impl App {
 }
 
 /// Nodes whose store takes calls.
-pub(super) struct Site {
-    pub(super) world: World,
-    nodes: Nodes<App>,
-}
+pub(super) type Site = crate::simulated::Site<App>;
 
 impl Site {
     pub(super) async fn of(world: &World, nodes: Nodes<App>) -> sim::Result<Self> {
-        let site = Self { world: world.clone(), nodes };
+        let site = Self::new(world, nodes);
         site.on("n1", |app| async move { app.store.ready(30 * SECOND).await }).await??;
         // Leadership has then moved to where it stays.
         world.run_for(2 * SECOND).await;
@@ -248,14 +244,6 @@ impl Site {
 
     pub(super) async fn status(&self, node: &str) -> Status {
         self.on(node, |app| async move { app.store.status() }).await.unwrap().unwrap()
-    }
-}
-
-impl Deref for Site {
-    type Target = Nodes<App>;
-
-    fn deref(&self) -> &Nodes<App> {
-        &self.nodes
     }
 }
 

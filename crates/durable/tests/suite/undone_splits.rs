@@ -10,7 +10,7 @@ use genserver::Cx;
 use netkernel::Net;
 use serde::{Deserialize, Serialize};
 use shards::{KeyHash, StoreInfo};
-use sim::{Nodes, SECOND, World};
+use sim::{SECOND, World};
 use tokio::time::timeout;
 
 use super::builds::shards;
@@ -66,14 +66,11 @@ async fn start(node: Builder) -> sim::Result<App> {
     Ok(App { member, store: Some(store) })
 }
 
-struct Site {
-    world: World,
-    nodes: Nodes<App>,
-}
+type Site = crate::simulated::Site<App>;
 
 impl Site {
     async fn with_child(world: &World) -> sim::Result<Self> {
-        let site = Self { world: world.clone(), nodes: world.start(3, start).await? };
+        let site = Self::new(world, world.start(3, start).await?);
         world.run_for(10 * SECOND).await;
         site.on_survivor(async |store| store.split(PARENT, 1).await).await?;
         world.run_for(5 * SECOND).await;

@@ -1,6 +1,6 @@
 //! The example's worker for node.js, on a real node.
 
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -47,14 +47,6 @@ async fn invoice(wf: Workflow, (): ()) -> Result<bool, Failure> {
     Ok(output.await? == Invoice { id: u64::MAX, ..input })
 }
 
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).unwrap();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn it_outlasts_refused_requests_and_keeps_large_values_long_integers_and_its_progress() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -63,7 +55,7 @@ async fn it_outlasts_refused_requests_and_keeps_large_values_long_integers_and_i
         listener.local_addr().unwrap()
     );
     let Ok(_worker) =
-        Command::new("node").args(["--input-type=module", "-e", &script]).spawn().map(KillOnDrop)
+        testkit::Process::spawn(Command::new("node").args(["--input-type=module", "-e", &script]))
     else {
         return testkit::not_tested("the worker in JavaScript", "node.js");
     };

@@ -10,6 +10,9 @@ mod lists;
 mod open_files;
 mod runs;
 mod service;
+#[expect(dead_code, reason = "other suites use the rest")]
+#[path = "../../../sim/tests/shared/site.rs"]
+mod simulated;
 mod starts;
 mod streams;
 mod tasks;

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use clusterluck::app::prelude::*;
-use clusterluck::sim::{Nodes, SECOND, Simulation, World};
+use clusterluck::sim::{SECOND, Simulation, World};
 use durable::ByNumber;
 use rust_decimal::Decimal;
 use workflow::Status;
@@ -47,10 +47,7 @@ async fn upload(wf: Workflow, mut upload: Upload) -> Result<(), Failure> {
     }
 }
 
-struct Site {
-    world: World,
-    nodes: Nodes<Node>,
-}
+type Site = crate::simulated::Site<Node>;
 
 fn on_site<F: Future<Output = ()> + Send + 'static>(test: impl Fn(Site) -> F + Copy + Send + Sync + 'static) {
     let simulation = Simulation::new(move |world: World| async move {
@@ -66,7 +63,7 @@ fn on_site<F: Future<Output = ()> + Send + 'static>(test: impl Fn(Site) -> F + C
             };
             Ok(app.start(builder).await?)
         });
-        let site = Site { nodes: nodes.await?, world };
+        let site = Site::new(&world, nodes.await?);
         site.world.run_for(2 * SECOND).await;
         for (key, minutes) in [("a", "10"), ("b", "9.5"), ("c", "100")] {
             site.start(key, "acme".into(), minutes).await;

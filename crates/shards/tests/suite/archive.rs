@@ -28,7 +28,7 @@ impl Archived {
         let objects = MemoryObjects::default();
         let settings = settings.shards(2).archive(objects.archive());
         let nodes = world.start(3, move |node| member(node, settings.clone())).await?;
-        let site = Site { world: world.clone(), nodes };
+        let site = Site::new(world, nodes);
         world.run_for(15 * SECOND).await;
         let map = site
             .nodes

@@ -52,8 +52,7 @@ impl Mounted {
             let setup = shared.lock().unwrap().clone();
             async move { member(node, setup.settings().await?).await }
         };
-        let store =
-            Self { site: Site { world: world.clone(), nodes: world.start(3, program).await? }, setup };
+        let store = Self { site: Site::new(world, world.start(3, program).await?), setup };
         world.run_for(5 * SECOND).await;
         store.archives_to(volume).await;
         Ok(store)

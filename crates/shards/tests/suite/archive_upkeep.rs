@@ -170,7 +170,7 @@ fn a_node_uploads_although_the_object_that_names_the_store_is_private() {
 fn a_folder_that_is_too_full_for_uploads_is_still_merged() {
     in_a_world(|world| async move {
         let program = |node| member(node, Settings::default().shards(1).archive(Archive::folder("/archive")));
-        let site = Site { world: world.clone(), nodes: world.start(1, program).await? };
+        let site = Site::new(&world, world.start(1, program).await?);
         for version in 1..=8 {
             world.run_for(5 * SECOND).await;
             site.put("n1", "tea", version, "green").await?;

@@ -99,7 +99,7 @@ impl Busy {
         });
         world.run_for(12 * SECOND).await;
         let epoch = nodes.on("n1", |_| async { time_of_day() }).await? - world.elapsed();
-        Ok(Self { site: Site { world: world.clone(), nodes }, bucket, epoch, at_risk: Duration::ZERO })
+        Ok(Self { site: Site::new(world, nodes), bucket, epoch, at_risk: Duration::ZERO })
     }
 
     /// Fails at a gap.

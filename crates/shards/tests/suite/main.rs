@@ -10,6 +10,9 @@ mod members;
 mod panics;
 mod returning;
 mod rules;
+#[expect(dead_code, reason = "other suites use the rest")]
+#[path = "../../../sim/tests/shared/site.rs"]
+mod simulated;
 mod site;
 mod split_recovery;
 mod splits;

@@ -10,7 +10,7 @@ use crate::store::Node;
 fn leaders_are_spread_over_the_list_and_a_lost_disk_is_rebuilt() {
     in_a_world(|world| async move {
         let nodes = world.start(4, |node| member(node, Settings::default().shards(4))).await?;
-        let site = Site { world: world.clone(), nodes };
+        let site = Site::new(&world, nodes);
         site.append("n2", "tea", "first").await?;
         world.run_for(3 * SECOND).await;
         world.lose_disk("n1");

@@ -42,7 +42,7 @@ impl Cluster {
         let members = Arc::new(Mutex::new(Vec::from_iter((2..2 + count).map(|number| format!("n{number}")))));
         let list = Arc::clone(&members);
         let nodes = world.start(1 + count, move |node| start(node, list.lock().unwrap().clone())).await?;
-        Ok(Self { site: Site { world: world.clone(), nodes }, members, random: world.random() })
+        Ok(Self { site: Site::new(world, nodes), members, random: world.random() })
     }
 
     fn members(&self) -> Vec<String> {

@@ -4,14 +4,11 @@ use std::sync::Arc;
 
 use netkernel::{Address, Kernel, NodeId};
 use shards::{Error, FixedMembers, Host, Router, Settings, Status};
-use sim::{MeshNode, Nodes, SECOND, Simulation, World};
+use sim::{MeshNode, SECOND, Simulation, World};
 
 use crate::store::{Node, Versioned};
 
-pub(crate) struct Site {
-    pub(crate) world: World,
-    pub(crate) nodes: Nodes<Node>,
-}
+pub(crate) type Site = crate::simulated::Site<Node>;
 
 pub(crate) async fn member(node: MeshNode, settings: Settings) -> sim::Result<Node> {
     let kernel = node.bind().await?;
@@ -43,7 +40,7 @@ pub(crate) fn in_a_world<F: Future<Output = sim::Result> + 'static>(
 impl Site {
     pub(crate) async fn start(world: &World, settings: Settings) -> sim::Result<Self> {
         let nodes = world.start(3, move |node| member(node, settings.clone().shards(1))).await?;
-        let site = Self { world: world.clone(), nodes };
+        let site = Self::new(world, nodes);
         site.read("n1", "any").await?;
         // Leadership has then moved to where it stays.
         world.run_for(2 * SECOND).await;

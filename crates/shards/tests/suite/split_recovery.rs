@@ -29,7 +29,7 @@ impl Site {
     /// Every replica has stored the old keys. Returns the leader, and a follower.
     async fn with_old_keys(world: &World) -> sim::Result<(Self, String, String)> {
         world.set_limit("rows of a page of a split", 4);
-        let site = Self { world: world.clone(), nodes: world.start(4, member_or_caller).await? };
+        let site = Self::new(world, world.start(4, member_or_caller).await?);
         let fill = |node: Arc<Node>| async move {
             for key in 0..OLD_KEYS {
                 node.put(&key.to_string(), 1, "old").await.unwrap();

@@ -174,7 +174,7 @@ fn a_crash_of_the_leader_at_any_moment_loses_nothing_and_each_rule_is_needed() {
 fn a_growing_store_begins_with_a_shard_for_about_each_member() {
     in_a_world(|world| async move {
         let nodes = world.start(3, |node| member(node, Settings::default().growing())).await?;
-        let site = Site { world, nodes };
+        let site = Site::new(&world, nodes);
         assert!(site.write_all("n1", 1, 1).await);
         let shards = site.status("n1").await.shards;
         assert_eq!(Vec::from_iter(shards.iter().map(|shard| (shard.depth, shard.grows))), [(1, true); 2]);
@@ -203,7 +203,7 @@ fn a_large_shard_splits_by_itself() {
     in_a_world(|world| async move {
         let nodes =
             world.start(1, |node| member(node, Settings::default().growing().shard_bytes(500_000))).await?;
-        let site = Site { world: world.clone(), nodes };
+        let site = Site::new(&world, nodes);
         world.run_for(90 * SECOND).await;
         assert_eq!(site.depths("n1").await.len(), 1);
         // Only its largest file counts, and a checkpoint may fall between these writes.
@@ -222,7 +222,7 @@ fn a_shard_that_is_due_shows_its_obstacle_for_as_long_as_that_lasts() {
         let nodes = world
             .start(1, |node| member(node, Settings::default().growing().shard_bytes(0).hold_version(true)))
             .await?;
-        let site = Site { world: world.clone(), nodes };
+        let site = Site::new(&world, nodes);
         site.put("n1", "a", 1, &"x".repeat(50_000)).await?;
         world.run_for(100 * SECOND).await;
         for _ in 0..20 {

@@ -9,6 +9,9 @@ mod limits;
 mod observing;
 mod processes;
 mod protocol;
+#[expect(dead_code, reason = "other suites use the rest")]
+#[path = "../../../sim/tests/shared/site.rs"]
+mod simulated;
 mod site;
 mod tasks;
 mod threads;

@@ -81,10 +81,7 @@ pub(super) fn stubborn() -> Worker {
     })
 }
 
-pub(super) struct Site {
-    pub(super) world: World,
-    pub(super) nodes: Nodes<Node>,
-}
+pub(super) type Site = crate::simulated::Site<Node>;
 
 pub(super) fn on_site<F, T>(
     function: fn(Workflow, u32) -> F,
@@ -141,7 +138,7 @@ fn simulate(nodes: usize, build: &'static str, app: Arc<dyn Fn() -> App + Send +
             });
             let nodes = nodes.await?;
             nodes.on("n1", async |node| node.store().ready(30 * SECOND).await).await??;
-            test(Site { world, nodes }).await
+            test(Site::new(&world, nodes)).await
         }
     });
     simulation.self_check(0).watchdog(300 * SECOND).time_limit(7_200 * SECOND).run(0..1);

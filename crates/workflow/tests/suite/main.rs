@@ -48,6 +48,9 @@ mod schedules;
 mod scopes;
 mod signals;
 mod signatures;
+#[expect(dead_code, reason = "other suites use the rest")]
+#[path = "../../../sim/tests/shared/site.rs"]
+mod simulated;
 mod sizes;
 mod spans;
 mod targets;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 use serde_json::Value;
-use testkit::{Process, Site};
+use testkit::{Fleet, Process};
 
 use super::builds::Build;
 use super::nodes::{IDS, WORKER};
@@ -15,12 +15,12 @@ pub(super) struct Clients(Vec<(String, Process)>);
 
 impl Clients {
     /// A client and a worker of each build.
-    pub(super) fn start(builds: &[Build], site: &Site) -> Result<Self> {
-        let (mut clients, seed) = (Vec::new(), site.address(IDS[0]));
+    pub(super) fn start(builds: &[Build], fleet: &Fleet) -> Result<Self> {
+        let (mut clients, seed) = (Vec::new(), fleet.address(IDS[0]));
         for build in builds {
             let (mut client, mut worker) = (Command::new(&build.traffic), Command::new(&build.traffic));
-            client.arg("client").arg(site.cookie()).arg(&seed).args(IDS);
-            worker.args(["worker", &format!("{WORKER}{}", build.name)]).arg(site.cookie());
+            client.arg("client").arg(fleet.cookie()).arg(&seed).args(IDS);
+            worker.args(["worker", &format!("{WORKER}{}", build.name)]).arg(fleet.cookie());
             worker.args([&seed, &IDS.join(",")]);
             for (role, mut command) in [("client", client), ("worker", worker)] {
                 clients.push((format!("the {} {role}", build.name), Process::spawn(&mut command)?));

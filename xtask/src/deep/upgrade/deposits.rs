@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
-use testkit::{PATIENCE, Process, Site, until};
+use testkit::{Fleet, PATIENCE, Process, until};
 
 /// Callers that each make one deposit at a time. Dropping this stops them.
 pub(super) struct Deposits {
@@ -33,10 +33,10 @@ pub(super) struct Receipt {
 
 impl Deposits {
     /// Starts two callers with each binary. Each caller goes round these nodes.
-    pub(super) fn start(site: &Site, binaries: [&Path; 2], nodes: &[&str]) -> Self {
+    pub(super) fn start(fleet: &Fleet, binaries: [&Path; 2], nodes: &[&str]) -> Self {
         let shared = Arc::<Shared>::default();
         let start = |(at, binary): (usize, &Path)| {
-            let sessions = nodes.iter().map(|id| site.command(binary, id)).collect();
+            let sessions = nodes.iter().map(|id| fleet.command(binary, id)).collect();
             let (caller, shared) = (Caller { sessions, at, session: None }, Arc::clone(&shared));
             thread::spawn(move || caller.run(&shared))
         };

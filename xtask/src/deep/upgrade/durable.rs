@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
-use testkit::{PATIENCE, Site, until};
+use testkit::{Fleet, PATIENCE, until};
 
 use super::deposits::{self, Deposits};
 use super::nodes::IDS;
@@ -21,14 +21,14 @@ use crate::stopwatch::Stopwatch;
 /// One upgrade from a version of the store. Returns the numbers of acknowledged deposits and of workflow runs.
 pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) -> Result<(u64, u64)> {
     let [ash, birch, cedar] = IDS;
-    let mut site = Site::new(folder, released, &[ash, birch, cedar, LATE])?;
+    let mut fleet = Fleet::new(folder, released, &[ash, birch, cedar, LATE])?;
     let flags = if version > 1 { [STORE, &["--demo-orders"]].concat() } else { STORE.to_vec() };
     for id in IDS {
-        site.start(released, id, &flags)?;
+        fleet.start(released, id, &flags)?;
     }
-    let deposits = Deposits::start(&site, [released, new], &IDS);
+    let deposits = Deposits::start(&fleet, [released, new], &IDS);
     let mut store = Store {
-        site,
+        fleet,
         deposits,
         orders: None,
         waiting: Vec::new(),
@@ -41,11 +41,11 @@ pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) 
     };
     store.settle(ash, "three released nodes serve deposits")?;
     if version > 1 {
-        store.orders = Some(Orders::new(&store.site, released, ash)?);
+        store.orders = Some(Orders::new(&store.fleet, released, ash)?);
         store.settle(ash, "they have begun runs")?;
     }
     if version > 2 {
-        let operator = Operator { site: &store.site, program: released, via: ash };
+        let operator = Operator { fleet: &store.fleet, program: released, via: ash };
         store.waiting = (0..BATCHES).map(|number| Batch::begin(number, &operator)).collect::<Result<_>>()?;
         store.settle(ash, "they have cancelled, resumed and rewound runs")?;
     }
@@ -56,14 +56,14 @@ pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) 
         mix_builds(&mut store)?;
         None
     };
-    let Store { site, deposits, orders, finished, .. } = store;
-    let runs = orders.map_or(Ok(0), |orders| orders.audit(&site, new, ash, &finished))?;
+    let Store { fleet, deposits, orders, finished, .. } = store;
+    let runs = orders.map_or(Ok(0), |orders| orders.audit(&fleet, new, ash, &finished))?;
     let mut receipts = deposits.stop()?;
     if let Some(late) = late {
         receipts.extend(late.stop()?);
     }
     let audited = deposits::audit(receipts, |key| {
-        until(PATIENCE, || site.ask(new, ash, &["call", "accounts", "balance", "--key", key]))
+        until(PATIENCE, || fleet.ask(new, ash, &["call", "accounts", "balance", "--key", key]))
     })?;
     println!(
         "{audited} deposits were acknowledged, and each was applied once; {runs} runs have paid once, and once for each rewind"
@@ -139,7 +139,7 @@ enum Run {
 }
 
 struct Store<'a> {
-    site: Site,
+    fleet: Fleet,
     deposits: Deposits,
     orders: Option<Orders>,
     waiting: Vec<Batch>,
@@ -163,18 +163,18 @@ impl Store<'_> {
     /// The two others serve deposits meanwhile, so the node falls behind.
     fn stop(&mut self, id: &str, stop: Stop) -> Result<()> {
         match stop {
-            Stop::Graceful => self.site.stop(id)?,
-            Stop::Kill => self.site.kill(id),
+            Stop::Graceful => self.fleet.stop(id)?,
+            Stop::Kill => self.fleet.kill(id),
         }
         self.deposits.progress().with_context(|| format!("while `{id}` was away"))
     }
 
     fn start(&mut self, id: &str, run: Run) -> Result<()> {
         match run {
-            Run::Released => self.site.start(self.released, id, &self.flags),
-            Run::New => self.site.start(self.new, id, &self.flags),
+            Run::Released => self.fleet.start(self.released, id, &self.flags),
+            Run::New => self.fleet.start(self.new, id, &self.flags),
             Run::Holding => {
-                self.site.start(self.new, id, &[&self.flags[..], &["--hold-store-version"]].concat())
+                self.fleet.start(self.new, id, &[&self.flags[..], &["--hold-store-version"]].concat())
             }
         }
     }
@@ -182,14 +182,14 @@ impl Store<'_> {
     /// Waits until the node is ready, all three replicas of each shard are current, and deposits succeed.
     fn settle(&mut self, id: &str, step: &str) -> Result<()> {
         let settled = until(PATIENCE, || {
-            self.site.ask(self.new, id, &["ping", "--ready"])?;
+            self.fleet.ask(self.new, id, &["ping", "--ready"])?;
             is_replicated(&self.status(id)?)
         });
         let acknowledged = settled.and_then(|()| self.deposits.progress()).map(|()| self.deposits.count());
         let acknowledged = acknowledged.with_context(|| step.to_owned())?;
         if let Some(orders) = &mut self.orders {
             orders
-                .advance(&self.site, self.new, id)
+                .advance(&self.fleet, self.new, id)
                 .with_context(|| format!("starting runs after: {step}"))?;
         }
         println!("{:>4} s, {acknowledged:>6} deposits: {step}", self.stopwatch.passed().as_secs());
@@ -201,7 +201,7 @@ impl Store<'_> {
         let Some(mut batch) = self.waiting.pop() else { return Ok(()) };
         let is_new = !matches!(run, Run::Released);
         let operator =
-            Operator { site: &self.site, program: if is_new { self.new } else { self.released }, via };
+            Operator { fleet: &self.fleet, program: if is_new { self.new } else { self.released }, via };
         batch.finish(&operator).context("finishing runs that the release has begun or resumed")?;
         if is_new {
             batch.rewind(&operator).context("rewinding runs of the release")?;
@@ -243,14 +243,14 @@ impl Store<'_> {
     }
 
     fn split(&self, via: &str, shard: usize) -> Result<Value> {
-        self.site.ask(self.new, via, &["durable", "split", &shard.to_string(), "--yes"])
+        self.fleet.ask(self.new, via, &["durable", "split", &shard.to_string(), "--yes"])
     }
 
     fn transact(&self, via: &str, number: u32) -> Result<Value> {
         let deposit =
             |key| json!({"call": "accounts", "key": key, "message": "deposit", "value": {"cents": 1}});
         let calls = json!([deposit("first".to_owned()), deposit(format!("last{number}"))]);
-        self.site.ask(self.new, via, &["durable", "atomically", &calls.to_string()])
+        self.fleet.ask(self.new, via, &["durable", "atomically", &calls.to_string()])
     }
 
     /// The release does not open the upgraded store of this node, and damages nothing.
@@ -259,16 +259,16 @@ impl Store<'_> {
     /// and would set damaged files aside.
     fn release_refuses(&mut self, id: &str, stop: Stop) -> Result<()> {
         self.stop(id, stop)?;
-        let folder = self.site.data_dir(id).join("durable");
+        let folder = self.fleet.data_dir(id).join("durable");
         let before = files(&folder)?;
-        let mut command = self.site.start_command(self.released, id);
-        let node = self.site.spawn(id, command.args(STORE))?;
+        let mut command = self.fleet.start_command(self.released, id);
+        let node = self.fleet.spawn(id, command.args(STORE))?;
         // It runs without the store.
         node.ready()?;
         let refusal = || node.log().contains(REFUSAL).then_some(()).with_context(|| node.log());
         until(OBSERVED, refusal)
             .with_context(|| format!("the release has not refused the store of `{id}`"))?;
-        self.site.stop(id)?;
+        self.fleet.stop(id)?;
         is_intact(&before, &files(&folder)?)?;
         self.start(id, Run::New)?;
         self.settle(id, &format!("{id}: {stop:?}, and the release refuses its files"))?;
@@ -281,7 +281,7 @@ impl Store<'_> {
     /// A released node with an empty folder gets no replica, and knows of no split. Returns the deposits that go through it.
     fn release_joins(&mut self) -> Result<Deposits> {
         self.start(LATE, Run::Released)?;
-        let mut late = Deposits::start(&self.site, [self.released; 2], &[LATE]);
+        let mut late = Deposits::start(&self.fleet, [self.released; 2], &[LATE]);
         late.progress().context("through a released node")?;
         // Release 0.1.2 has no transactions.
         for number in (0..HOMES_TRIED).filter(|_| self.version > 1) {
@@ -306,7 +306,7 @@ impl Store<'_> {
     }
 
     fn status(&self, via: &str) -> Result<Value> {
-        self.site.ask(self.new, via, &["durable"])
+        self.fleet.ask(self.new, via, &["durable"])
     }
 }
 

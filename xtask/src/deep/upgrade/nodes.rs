@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use testkit::{Site, until};
+use testkit::{Fleet, until};
 
 use super::builds::Build;
 use crate::stopwatch::Stopwatch;
@@ -21,7 +21,7 @@ pub(super) const WORKER: &str = "worker-";
 pub(super) struct Ring<'a> {
     /// Both command lines must see the same.
     builds: &'a [Build; 2],
-    pub(super) site: Site,
+    pub(super) fleet: Fleet,
     /// What was written: the weight of each.
     weights: BTreeMap<&'static str, u32>,
 }
@@ -29,8 +29,8 @@ pub(super) struct Ring<'a> {
 impl<'a> Ring<'a> {
     /// Starts all by the first build, and waits until they are one ring.
     pub(super) fn form(builds: &'a [Build; 2], folder: &Path) -> Result<Self> {
-        let site = Site::new(folder, &builds[0].clusterluck, &IDS)?;
-        let mut ring = Self { builds, site, weights: BTreeMap::new() };
+        let fleet = Fleet::new(folder, &builds[0].clusterluck, &IDS)?;
+        let mut ring = Self { builds, fleet, weights: BTreeMap::new() };
         for id in IDS {
             ring.start(&builds[0], id)?;
         }
@@ -41,7 +41,7 @@ impl<'a> Ring<'a> {
     /// Changes a node's weight via another node.
     pub(super) fn write(&mut self, build: &Build, id: &'static str, weight: u32) -> Result<()> {
         let other = IDS.into_iter().find(|other| *other != id).context("there are three nodes")?;
-        self.site.ask(
+        self.fleet.ask(
             &build.clusterluck,
             other,
             &["update", id, "--weight", &weight.to_string(), "--wait"],
@@ -54,13 +54,13 @@ impl<'a> Ring<'a> {
     pub(super) fn replace(&mut self, id: &str, build: &Build) -> Result<()> {
         until(AGREED_WITHIN, || self.is_ok_to_stop(id))
             .with_context(|| format!("`{id}` is never safe to stop"))?;
-        self.site.stop(id)?;
+        self.fleet.stop(id)?;
         self.start(build, id)
     }
 
     /// As the runbook says: `ok-to-stop`, and while that depends on an older release, `compare` and `locks`.
     fn is_ok_to_stop(&self, id: &str) -> Result<()> {
-        let ask = |words: &[&str]| self.site.ask(&self.builds[1].clusterluck, IDS[0], words);
+        let ask = |words: &[&str]| self.fleet.ask(&self.builds[1].clusterluck, IDS[0], words);
         ask(&["ok-to-stop", id]).map(drop).or_else(|_| {
             ask(&["table", "load", "compare"])?;
             let voters = ask(&["locks"])?["voters"].take();
@@ -85,8 +85,8 @@ impl<'a> Ring<'a> {
     fn is_one_ring(&self) -> Result<()> {
         let mut agreed = None;
         for (node, build) in IDS.into_iter().flat_map(|id| self.builds.each_ref().map(|build| (id, build))) {
-            self.site.ask(&build.clusterluck, node, &["ping", "--ready"])?;
-            let seen = self.site.ask(&build.clusterluck, node, &["inspect"])?;
+            self.fleet.ask(&build.clusterluck, node, &["ping", "--ready"])?;
+            let seen = self.fleet.ask(&build.clusterluck, node, &["inspect"])?;
             let members = seen["members"].as_array().context("`inspect` lists the members")?;
             let is_there = |id: &&str| {
                 members.iter().any(|member| {
@@ -106,14 +106,14 @@ impl<'a> Ring<'a> {
     }
 
     fn start(&mut self, build: &Build, id: &str) -> Result<()> {
-        let (site, voters) = (&mut self.site, IDS.join(","));
+        let (fleet, voters) = (&mut self.fleet, IDS.join(","));
         if id != IDS[2] {
-            return site.start(&build.clusterluck, id, &["--table", "load", "--locks", &voters]);
+            return fleet.start(&build.clusterluck, id, &["--table", "load", "--locks", &voters]);
         }
         let mut command = Command::new(&build.traffic);
-        command.args(["node", id, &site.address(id)]).args([site.data_dir(id), site.cookie()]);
-        command.arg(voters).args(site.seed(id));
-        site.spawn(id, &mut command)?.ready().map(drop)
+        command.args(["node", id, &fleet.address(id)]).args([fleet.data_dir(id), fleet.cookie()]);
+        command.arg(voters).args(fleet.seed(id));
+        fleet.spawn(id, &mut command)?.ready().map(drop)
     }
 }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use testkit::{PATIENCE, Site, until};
+use testkit::{Fleet, PATIENCE, until};
 
 use super::repairs::{self, Batch};
 
@@ -22,7 +22,7 @@ pub(super) struct Orders {
 
 impl Orders {
     /// It fills the buyer's account.
-    pub(super) fn new(site: &Site, program: &Path, via: &str) -> Result<Self> {
+    pub(super) fn new(fleet: &Fleet, program: &Path, via: &str) -> Result<Self> {
         let warehouse = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         warehouse.set_nonblocking(true)?;
         let deposit = [
@@ -35,18 +35,18 @@ impl Orders {
             "--idempotency-key",
             "1",
         ];
-        until(PATIENCE, || site.ask(program, via, &deposit))?;
+        until(PATIENCE, || fleet.ask(program, via, &deposit))?;
         Ok(Self { warehouse, steps: BTreeMap::new(), started: 0 })
     }
 
     /// Lets each run take one step, and starts some more.
-    pub(super) fn advance(&mut self, site: &Site, program: &Path, via: &str) -> Result<()> {
+    pub(super) fn advance(&mut self, fleet: &Fleet, program: &Path, via: &str) -> Result<()> {
         self.steps.values_mut().for_each(|is_answered| *is_answered = true);
         let port = self.warehouse.local_addr()?.port().to_string();
         for _ in 0..AT_ONCE {
             self.started += 1;
             let start = ["workflow", "start", KIND, &self.started.to_string(), &port];
-            until(PATIENCE, || site.ask(program, via, &start))?;
+            until(PATIENCE, || fleet.ask(program, via, &start))?;
         }
         self.serve()
     }
@@ -54,9 +54,15 @@ impl Orders {
     /// Lets all runs end, and checks that each has paid once and has had one idempotency key for each step. Returns their number.
     ///
     /// The finished `batches` have the same kind, and have paid the same shop.
-    pub(super) fn audit(mut self, site: &Site, program: &Path, via: &str, batches: &[Batch]) -> Result<u64> {
+    pub(super) fn audit(
+        mut self,
+        fleet: &Fleet,
+        program: &Path,
+        via: &str,
+        batches: &[Batch],
+    ) -> Result<u64> {
         let runs = self.started + repairs::RUNS * batches.len() as u64;
-        let ask = |words: &[&str]| site.ask(program, via, words);
+        let ask = |words: &[&str]| fleet.ask(program, via, words);
         until(PATIENCE, || {
             self.steps.values_mut().for_each(|is_answered| *is_answered = true);
             self.serve()?;

@@ -9,13 +9,13 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use testkit::{PATIENCE, Site, until};
+use testkit::{Fleet, PATIENCE, until};
 
 use super::orders::{KIND, idempotency_key};
 
 /// A command line, and the node that it asks.
 pub(super) struct Operator<'a> {
-    pub(super) site: &'a Site,
+    pub(super) fleet: &'a Fleet,
     pub(super) program: &'a Path,
     pub(super) via: &'a str,
 }
@@ -32,7 +32,7 @@ pub(super) struct Batch {
 impl Operator<'_> {
     fn ask(&self, verb: &str, arguments: &str) -> Result<Value> {
         let words = Vec::from_iter(["workflow", verb, KIND].into_iter().chain(arguments.split_whitespace()));
-        self.site.ask(self.program, self.via, &words)
+        self.fleet.ask(self.program, self.via, &words)
     }
 
     fn has(&self, count: u64, status: &str, prefix: &str) -> Result<()> {

@@ -12,14 +12,14 @@ use crate::common::Echo;
 const NAME: &str = "billing";
 
 /// Nodes, of which one has a named server in a group. Another one looks after the name, and observes.
-struct Site {
+struct NamedServer {
     nodes: Nodes<Cluster>,
     holder: &'static str,
     observer: &'static str,
     server: Addr<Echo>,
 }
 
-impl Site {
+impl NamedServer {
     async fn start(world: &World) -> sim::Result<Self> {
         let service = |builder: Builder| async {
             let cluster = builder.start().await?;
@@ -36,10 +36,10 @@ impl Site {
             node.names().unwrap().register(NAME, &server).await?;
             sim::Result::Ok(server.addr())
         });
-        let site = Self { server: server.await??, nodes, holder, observer };
+        let billing = Self { server: server.await??, nodes, holder, observer };
         world.run_for(SECOND).await;
-        assert_eq!(site.observed().await?, (Some(site.server.clone()), 1));
-        Ok(site)
+        assert_eq!(billing.observed().await?, (Some(billing.server.clone()), 1));
+        Ok(billing)
     }
 
     async fn session_times_out(&self) -> sim::Result {
@@ -66,13 +66,13 @@ impl Site {
 #[test]
 fn the_servers_of_a_crashed_node_leave_their_groups_and_lose_their_names() {
     in_a_world(|world| async move {
-        let site = Site::start(&world).await?;
-        world.crash(site.holder);
-        site.session_times_out().await?;
-        assert_eq!(site.observed().await?, (None, 0));
-        world.restart(site.holder);
+        let billing = NamedServer::start(&world).await?;
+        world.crash(billing.holder);
+        billing.session_times_out().await?;
+        assert_eq!(billing.observed().await?, (None, 0));
+        world.restart(billing.holder);
         world.settle(SECOND).await?;
-        assert_eq!(site.observed().await?, (None, 0));
+        assert_eq!(billing.observed().await?, (None, 0));
         Ok(())
     });
 }
@@ -80,13 +80,13 @@ fn the_servers_of_a_crashed_node_leave_their_groups_and_lose_their_names() {
 #[test]
 fn the_name_of_a_paused_node_is_free_until_it_reconnects() {
     in_a_world(|world| async move {
-        let site = Site::start(&world).await?;
-        world.pause(site.holder);
-        site.session_times_out().await?;
-        assert_eq!(site.observed().await?, (None, 0));
-        world.resume(site.holder);
+        let billing = NamedServer::start(&world).await?;
+        world.pause(billing.holder);
+        billing.session_times_out().await?;
+        assert_eq!(billing.observed().await?, (None, 0));
+        world.resume(billing.holder);
         world.run_for(5 * SECOND).await;
-        assert_eq!(site.observed().await?, (Some(site.server.clone()), 1));
+        assert_eq!(billing.observed().await?, (Some(billing.server.clone()), 1));
         Ok(())
     });
 }

@@ -9,8 +9,9 @@ use crate::common::cookie;
 
 #[tokio::test(start_paused = true)]
 async fn a_healthy_cluster_has_no_findings() {
-    let site = Site::new();
-    let node = |id| site.on_disk(id).table::<u64>("numbers").keyed("counters", counter).names().locks(ABC);
+    let machines = Machines::new();
+    let node =
+        |id| machines.on_disk(id).table::<u64>("numbers").keyed("counters", counter).names().locks(ABC);
     let nodes = start(ABC.map(node)).await;
     let lock = nodes[0].locks(ABC).await.unwrap().write("ada").await.unwrap();
     numbers(&nodes[0]).await.claim("ada", lock.token()).await.unwrap().set(1).await.unwrap();
@@ -21,8 +22,8 @@ async fn a_healthy_cluster_has_no_findings() {
 
 #[tokio::test(start_paused = true)]
 async fn a_table_that_cannot_be_opened_is_named_with_cause_and_cure_until_it_is_open() {
-    let site = Site::new();
-    let alone = || builder(&site.network, "a").data_dir(site.folder.path());
+    let machines = Machines::new();
+    let alone = || builder(&machines.network, "a").data_dir(machines.folder.path());
     alone().table::<u64>("numbers").start().await.unwrap().shutdown(10 * SECOND).await;
     let node = alone().start().await.unwrap();
     assert!(finding(&node, "unused-file").await.contains("delete tables/numbers.table"));
@@ -40,9 +41,10 @@ async fn a_table_that_cannot_be_opened_is_named_with_cause_and_cure_until_it_is_
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_whose_file_is_damaged_is_not_ready() {
-    let site = Site::new();
-    std::fs::write(site.folder.path().join("locks.redb"), [7; 8_192]).unwrap();
-    let node = builder(&site.network, "a").data_dir(site.folder.path()).locks(["a"]).start().await.unwrap();
+    let machines = Machines::new();
+    std::fs::write(machines.folder.path().join("locks.redb"), [7; 8_192]).unwrap();
+    let node =
+        builder(&machines.network, "a").data_dir(machines.folder.path()).locks(["a"]).start().await.unwrap();
     let found = finding(&node, "cannot-open").await;
     assert!(found.contains("locks.redb") && found.ends_with("retries automatically"), "{found}");
     assert!(!node.health().await.is_ready());
@@ -55,12 +57,12 @@ async fn a_voter_whose_file_is_damaged_is_not_ready() {
 
 #[tokio::test(start_paused = true)]
 async fn a_program_whose_open_has_failed_is_not_promised_a_retry() {
-    let site = Site::new();
-    std::fs::write(site.folder.path().join("locks.redb"), [7; 8_192]).unwrap();
+    let machines = Machines::new();
+    std::fs::write(machines.folder.path().join("locks.redb"), [7; 8_192]).unwrap();
     for folder in ["durable", "tables"] {
-        std::fs::write(site.folder.path().join(folder), "in the way").unwrap();
+        std::fs::write(machines.folder.path().join(folder), "in the way").unwrap();
     }
-    let node = builder(&site.network, "a").data_dir(site.folder.path()).start().await.unwrap();
+    let node = builder(&machines.network, "a").data_dir(machines.folder.path()).start().await.unwrap();
     node.locks(["a"]).await.unwrap_err();
     node.table::<u64>("numbers").open().await.unwrap_err();
     #[cfg(feature = "durable")]
@@ -73,7 +75,7 @@ async fn a_program_whose_open_has_failed_is_not_promised_a_retry() {
 
 #[tokio::test(start_paused = true)]
 async fn metrics_that_do_not_wait_follow_readiness_without_any_finding() {
-    let node = builder(&Site::new().network, "a").start().await.unwrap();
+    let node = builder(&Machines::new().network, "a").start().await.unwrap();
     let says = async |line| open_metrics(&node.metrics()).contains(line);
     eventually("it is ready", || says("clusterluck_ready 1.0")).await;
     node.leave(false).await.unwrap();
@@ -83,13 +85,13 @@ async fn metrics_that_do_not_wait_follow_readiness_without_any_finding() {
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_does_not_vote_and_a_lost_quorum_are_found() {
-    let site = Site::new();
-    let mut nodes = start(ABC.map(|id| site.diskless(id).locks(ABC))).await;
+    let machines = Machines::new();
+    let mut nodes = start(ABC.map(|id| machines.diskless(id).locks(ABC))).await;
     let leader = run(&nodes[0], &control::Locks { name: None }).await.unwrap().leader;
     let at = ABC.iter().position(|id| *id == leader).unwrap();
     let (next, last) = ((at + 1) % 3, (at + 2) % 3);
     nodes[next].shutdown(10 * SECOND).await;
-    nodes[next] = site.diskless(ABC[next]).start().await.unwrap();
+    nodes[next] = machines.diskless(ABC[next]).start().await.unwrap();
     assert!(finding(&nodes[at], "voter-absent").await.contains("is up and does not vote"));
     nodes[last].shutdown(10 * SECOND).await;
     assert!(finding(&nodes[at], "no-leader").await.contains("start a majority of the voters"));
@@ -97,8 +99,8 @@ async fn a_voter_that_does_not_vote_and_a_lost_quorum_are_found() {
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_votes_after_a_restart_with_a_list_that_names_only_removed_members() {
-    let site = Site::new();
-    let mut nodes = start(["a", "b"].map(|id| site.on_disk(id).locks(["a"]))).await;
+    let machines = Machines::new();
+    let mut nodes = start(["a", "b"].map(|id| machines.on_disk(id).locks(["a"]))).await;
     let before = nodes[1].locks(["a"]).await.unwrap().write("ada").await.unwrap().token();
     run(&nodes[0], &control::SetVoters { voters: vec!["b".to_owned()] }).await.unwrap();
     nodes[0].leave(false).await.unwrap();
@@ -106,20 +108,21 @@ async fn a_voter_votes_after_a_restart_with_a_list_that_names_only_removed_membe
     for node in nodes.drain(..) {
         node.shutdown(10 * SECOND).await;
     }
-    let node = site.on_disk("b").locks(["a"]).start().await.unwrap();
+    let node = machines.on_disk("b").locks(["a"]).start().await.unwrap();
     assert!(node.locks(["a"]).await.unwrap().write("bob").await.unwrap().token() > before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn tokens_that_restarted_below_a_fence_are_found_and_raised() {
-    let site = Site::new();
-    let alone =
-        || builder(&site.network, "a").data_dir(site.folder.path()).table::<u64>("numbers").locks(["a"]);
+    let machines = Machines::new();
+    let alone = || {
+        builder(&machines.network, "a").data_dir(machines.folder.path()).table::<u64>("numbers").locks(["a"])
+    };
     let node = alone().start().await.unwrap();
     let lock = node.locks(["a"]).await.unwrap().write("ada").await.unwrap();
     numbers(&node).await.claim("ada", lock.token()).await.unwrap().set(1).await.unwrap();
     node.shutdown(10 * SECOND).await;
-    std::fs::remove_file(site.folder.path().join("locks.redb")).unwrap();
+    std::fs::remove_file(machines.folder.path().join("locks.redb")).unwrap();
     let node = alone().start().await.unwrap();
     let found = finding(&node, "tokens-restarted").await;
     assert!(
@@ -134,9 +137,12 @@ async fn tokens_that_restarted_below_a_fence_are_found_and_raised() {
 
 #[tokio::test(start_paused = true)]
 async fn a_keyed_handler_that_hangs_is_named_with_kind_and_key() {
-    let site = Site::new();
-    let node =
-        builder(&site.network, "a").keyed("counters", Kind::new(counter).mailbox(10)).start().await.unwrap();
+    let machines = Machines::new();
+    let node = builder(&machines.network, "a")
+        .keyed("counters", Kind::new(counter).mailbox(10))
+        .start()
+        .await
+        .unwrap();
     for _ in 0..10 {
         node.keyed::<Counter>("counters").key("ada").cast(Hang).await.unwrap();
     }
@@ -154,8 +160,8 @@ async fn a_keyed_handler_that_hangs_is_named_with_kind_and_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_that_connects_causes_no_work_for_each_name() {
-    let site = Site::new();
-    let node = builder(&site.network, "a").names().start().await.unwrap();
+    let machines = Machines::new();
+    let node = builder(&machines.network, "a").names().start().await.unwrap();
     let server = node.servers().spawn_unnamed(Counter::default()).await.unwrap();
     for name in 0..20 {
         node.names().unwrap().register(&name.to_string(), &server).await.unwrap();
@@ -163,7 +169,7 @@ async fn a_client_that_connects_causes_no_work_for_each_name() {
     tokio::time::sleep(10 * SECOND).await;
     let handled = || node.keyed_servers().kinds()[0].handled;
     let before = handled();
-    let client = Client::builder().cookie(cookie(false)).transport(site.network.host("client"));
+    let client = Client::builder().cookie(cookie(false)).transport(machines.network.host("client"));
     let _client = client.seed(node.address().to_string()).connect().await.unwrap();
     tokio::time::sleep(10 * SECOND).await;
     assert_eq!(handled(), before);

@@ -23,12 +23,12 @@ use tempfile::TempDir;
 use crate::common::{SECOND, agree, builder};
 
 /// A network, and a data directory for each node.
-struct Site {
+struct Machines {
     network: MemoryNetwork,
     folder: TempDir,
 }
 
-impl Site {
+impl Machines {
     fn new() -> Self {
         Self { network: MemoryNetwork::new(), folder: tempfile::tempdir().unwrap() }
     }

@@ -8,8 +8,8 @@ use super::*;
 #[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_lost_its_disk_is_ready_only_when_it_has_every_key() {
-    let site = Site::new();
-    let node = |id| site.diskless(id).table::<u64>("numbers");
+    let machines = Machines::new();
+    let node = |id| machines.diskless(id).table::<u64>("numbers");
     let mut nodes = start(ABC.map(node)).await;
     fill(&nodes[0]).await;
     for (at, id) in ABC.into_iter().enumerate() {
@@ -23,14 +23,14 @@ async fn a_node_that_has_lost_its_disk_is_ready_only_when_it_has_every_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_has_lost_its_disk_is_ready_only_when_it_votes_again() {
-    let site = Site::new();
-    let mut nodes = start(ABC.map(|id| site.diskless(id).locks(ABC))).await;
+    let machines = Machines::new();
+    let mut nodes = start(ABC.map(|id| machines.diskless(id).locks(ABC))).await;
     for (at, id) in ABC.into_iter().enumerate() {
         let lock = nodes[at].locks(ABC).await.unwrap().write("name").await.unwrap();
         assert_eq!(lock.token(), at as u64 + 1, "tokens continue");
         lock.release().await.unwrap();
         nodes[at].shutdown(10 * SECOND).await;
-        nodes[at] = site.diskless(id).locks(ABC).start().await.unwrap();
+        nodes[at] = machines.diskless(id).locks(ABC).start().await.unwrap();
         ready(&nodes[at]).await;
         let voters = run(&nodes[at], &control::Locks { name: None }).await.unwrap().voters;
         assert!(voters[at].behind.is_some(), "{voters:?}");
@@ -40,11 +40,11 @@ async fn a_voter_that_has_lost_its_disk_is_ready_only_when_it_votes_again() {
 #[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_cluster_starts_one_node_after_the_other_both_new_and_stopped() {
-    let site = Site::new();
+    let machines = Machines::new();
     for is_new in [true, false] {
         let mut nodes = Vec::new();
         for id in ABC {
-            let node = site.on_disk(id).table::<u64>("numbers").locks(ABC).start().await.unwrap();
+            let node = machines.on_disk(id).table::<u64>("numbers").locks(ABC).start().await.unwrap();
             ready(&node).await;
             nodes.push(node);
         }
@@ -60,10 +60,10 @@ async fn a_cluster_starts_one_node_after_the_other_both_new_and_stopped() {
 
 #[tokio::test(start_paused = true)]
 async fn every_node_stays_ready_in_a_partition_and_none_is_ok_to_stop() {
-    let site = Site::new();
-    let nodes = start(ABC.map(|id| site.diskless(id).table::<u64>("numbers").locks(ABC))).await;
+    let machines = Machines::new();
+    let nodes = start(ABC.map(|id| machines.diskless(id).table::<u64>("numbers").locks(ABC))).await;
     eventually("a can be stopped", || async { risks_of_stopping(&nodes[1], &["a"]).await.is_empty() }).await;
-    ["a", "b"].iter().for_each(|other| site.network.cut("c", other));
+    ["a", "b"].iter().for_each(|other| machines.network.cut("c", other));
     for _ in 0..4 {
         for (node, id) in nodes.iter().zip(ABC) {
             assert!(node.health().await.is_ready(), "{id}");
@@ -76,11 +76,11 @@ async fn every_node_stays_ready_in_a_partition_and_none_is_ok_to_stop() {
 #[tier::slow]
 #[tokio::test(start_paused = true)]
 async fn a_node_is_not_ready_without_a_table_that_has_keys_and_a_new_table_can_be_rolled_out() {
-    let site = Site::new();
-    let mut nodes = start(ABC.map(|id| site.diskless(id).table::<u64>("numbers"))).await;
+    let machines = Machines::new();
+    let mut nodes = start(ABC.map(|id| machines.diskless(id).table::<u64>("numbers"))).await;
     fill(&nodes[0]).await;
     nodes[2].shutdown(10 * SECOND).await;
-    nodes[2] = site.diskless("c").table::<u64>("new").start_joined(10 * SECOND).await.unwrap();
+    nodes[2] = machines.diskless("c").table::<u64>("new").start_joined(10 * SECOND).await.unwrap();
     tokio::time::sleep(10 * SECOND).await;
     let lacks =
         "table `numbers` (type `u64`, 3 replicas) has keys on a and is not open here; open it as a does";
@@ -92,8 +92,8 @@ async fn a_node_is_not_ready_without_a_table_that_has_keys_and_a_new_table_can_b
 
 #[tokio::test(start_paused = true)]
 async fn what_is_declared_is_there_when_the_node_has_started() {
-    let site = Site::new();
-    let alone = || builder(&site.network, "a").data_dir(site.folder.path());
+    let machines = Machines::new();
+    let alone = || builder(&machines.network, "a").data_dir(machines.folder.path());
     let node = alone().keyed("counters", counter).names().table::<u64>("numbers").start().await.unwrap();
     assert_eq!(node.keyed::<Counter>("counters").key("ada").call(Add).await, Ok(1));
     assert_eq!(node.names().unwrap().whereis::<Counter>("nobody").await.unwrap(), None);

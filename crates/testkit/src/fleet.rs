@@ -12,15 +12,15 @@ use crate::{Port, Process, output};
 
 /// A folder with a cookie, and with the data folder and the log of each node. The folder stays when this is dropped.
 ///
-/// A method that takes a node's id panics if the site has no such node.
+/// A method that takes a node's id panics if the fleet has no such node.
 #[derive(Debug)]
-pub struct Site {
+pub struct Fleet {
     folder: PathBuf,
     ports: BTreeMap<String, Port>,
     running: BTreeMap<String, Process>,
 }
 
-impl Site {
+impl Fleet {
     /// Empties the folder, lets the binary write a cookie, and reserves a port for each node.
     pub fn new(folder: &Path, binary: &Path, ids: &[&str]) -> Result<Self> {
         if folder.exists() {
@@ -28,9 +28,9 @@ impl Site {
         }
         fs::create_dir_all(folder).context("creating a folder for the nodes")?;
         let ports = ids.iter().map(|id| Ok(((*id).to_owned(), Port::reserve()?))).collect::<Result<_>>()?;
-        let site = Self { folder: folder.to_owned(), ports, running: BTreeMap::new() };
-        output(Command::new(binary).args(["cookie", "new"]).arg(site.cookie()))?;
-        Ok(site)
+        let fleet = Self { folder: folder.to_owned(), ports, running: BTreeMap::new() };
+        output(Command::new(binary).args(["cookie", "new"]).arg(fleet.cookie()))?;
+        Ok(fleet)
     }
 
     /// The cookie file.
