@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use clusterluck::app::App;
 use clusterluck::durable::{Archive, Settings};
 use clusterluck::netkernel::Cookie;
 use clusterluck::{Builder, Client, Cluster};
@@ -258,3 +259,17 @@ pub async fn serve_if_node() -> Result<(), Failure> {
 
 const GROWN_WITHIN: Duration = Duration::from_secs(60);
 const ARCHIVE: &str = "archive";
+
+/// As [`serve_if_node`], for a benchmark with an app of its own.
+pub async fn serve_app(app: App, id: &str, folder: &str, seeds: &[String]) -> Result<(), Failure> {
+    let builder = seeds.iter().fold(builder(id, folder.as_ref()), Builder::meet);
+    let node = app.founder(VOTERS[0]).start(builder).await?;
+    println!("{}", node.address());
+    while !node.health().await.obstacles.is_empty() {
+        sleep(Duration::from_millis(50)).await;
+    }
+    println!();
+    block_in_place(|| std::io::stdin().read_to_end(&mut Vec::new()))?;
+    node.shutdown(PATIENCE).await;
+    Ok(())
+}

@@ -8,10 +8,8 @@
 //! it is at its limit, so it drops as many changes as it gets.
 
 use std::convert::Infallible;
-use std::io::{Read, stdin};
 use std::time::Duration;
 
-use clusterluck::Builder;
 use clusterluck::app::prelude::*;
 use clusterluck::durable::{ChangeBatch, Feed};
 use clusterluck_bench_cluster::account::{Account, AccountMethods};
@@ -19,7 +17,6 @@ use clusterluck_bench_cluster::load::{Call, Until, round, run};
 use clusterluck_bench_cluster::nodes::{self, Layer, Nodes};
 use clusterluck_bench_cluster::pairs::{alternate, print_pairs};
 use clusterluck_bench_cluster::{Failure, PATIENCE};
-use tokio::task::block_in_place;
 use tokio::time::Instant;
 
 const FOLLOWED: Server<Account> = Server::named("followed");
@@ -36,19 +33,10 @@ async fn main() -> Result<(), Failure> {
 }
 
 async fn node(id: &str, folder: &str, seeds: &[String]) -> Result<(), Failure> {
-    let builder = seeds.iter().fold(nodes::builder(id, folder.as_ref()), Builder::meet);
     let consume = async |_: ChangeBatch<Account>| Ok::<(), Infallible>(());
     let feed = Feed::new().limit(FEED_BYTES).consumer("warehouse", consume);
     let app = App::new().server(PLAIN).server(FOLLOWED).changes_with(FOLLOWED.changes(), feed);
-    let node = app.founder(nodes::VOTERS[0]).shards(2).start(builder).await?;
-    println!("{}", node.address());
-    while !node.health().await.obstacles.is_empty() {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    println!();
-    block_in_place(|| stdin().read_to_end(&mut Vec::new()))?;
-    node.shutdown(PATIENCE).await;
-    Ok(())
+    nodes::serve_app(app.shards(2), id, folder, seeds).await
 }
 
 async fn measure(keys: usize) -> Result<(), Failure> {

@@ -1,14 +1,9 @@
 //! The app of the nodes. Its values do not compress.
 
-use std::io::{Read, stdin};
-use std::time::Duration;
-
-use clusterluck::Builder;
 use clusterluck::app::prelude::*;
 use clusterluck::workflow::Limits;
 use clusterluck_bench_cluster::account::{self, Account};
-use clusterluck_bench_cluster::{PATIENCE, flows, nodes};
-use tokio::task::block_in_place;
+use clusterluck_bench_cluster::{flows, nodes};
 
 pub const COUNTERS: Server<Counter> = Server::named("counters");
 pub const INDEXED: Server<Counter> = Server::named("indexed");
@@ -46,14 +41,12 @@ async fn order(wf: Workflow, _input: String) -> Result<String, Failure> {
     wf.step("ship", async |_| Ok(text(40))).await
 }
 
-/// As [`nodes::serve_if_node`].
 pub async fn node(
     id: &str,
     shards: u16,
     folder: &str,
     seeds: &[String],
 ) -> Result<(), clusterluck_bench_cluster::Failure> {
-    let builder = seeds.iter().fold(nodes::builder(id, folder.as_ref()), Builder::meet);
     let app = App::new()
         .server(COUNTERS)
         .server(INDEXED)
@@ -62,13 +55,5 @@ pub async fn node(
         .workflow(ORDERS, order)
         .queue(flows::QUEUE, Limits::new().concurrency(flows::PERMITS))
         .workflow(QUEUED, flows::queued_steps);
-    let node = app.founder(nodes::VOTERS[0]).shards(shards).start(builder).await?;
-    println!("{}", node.address());
-    while !node.health().await.obstacles.is_empty() {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    println!();
-    block_in_place(|| stdin().read_to_end(&mut Vec::new()))?;
-    node.shutdown(PATIENCE).await;
-    Ok(())
+    nodes::serve_app(app.shards(shards), id, folder, seeds).await
 }
