@@ -1,7 +1,7 @@
 //! The open store on one node: its replicas, and its view of the other nodes.
 //!
 //! [`Node`] starts the tasks and passes each request on. Each module has one subject, and keeps what it knows in a type with private fields,
-//! such as [`Replicas`], [`Peers`] or [`Rivals`]. So only that module can change it.
+//! such as [`Replicas`], [`Configuration`] or [`Rivals`]. So only that module can change it.
 
 mod archiving;
 mod audit;

@@ -35,12 +35,12 @@ pub(super) struct Search {
 pub(super) struct State {
     /// The newest that this node knows.
     record: Option<ArchiveRecord>,
-    finding: Finding,
+    presence: Presence,
 }
 
 /// What is at the location in this node's settings.
 #[derive(Clone, Default, PartialEq, Eq)]
-enum Finding {
+enum Presence {
     /// It has not answered yet.
     #[default]
     Unknown,
@@ -68,7 +68,7 @@ struct Facts {
 
 impl Search {
     pub(super) async fn found(&self) -> State {
-        self.until(|state| state.finding == Finding::Found).await
+        self.until(|state| state.presence == Presence::Found).await
     }
 
     pub(super) async fn differs_from(&self, earlier: &State) {
@@ -82,20 +82,20 @@ impl Search {
 
     /// Why this node uploads nothing, if an operator has to act.
     pub(super) fn failure(&self, archive: Option<&Archive>) -> Option<String> {
-        let State { record, finding } = locked(&self.state).clone();
-        match (archive, finding) {
+        let State { record, presence } = locked(&self.state).clone();
+        match (archive, presence) {
             (None, _) => record.and_then(|record| record.id).map(|_| NOT_SET.to_owned()),
-            (Some(archive), Finding::Missing) => Some(format!("{archive} {MISSING}")),
-            (_, Finding::Unusable { error, since }) if since.elapsed() >= FAILURE_GRACE => Some(error),
+            (Some(archive), Presence::Missing) => Some(format!("{archive} {MISSING}")),
+            (_, Presence::Unusable { error, since }) if since.elapsed() >= FAILURE_GRACE => Some(error),
             _ => None,
         }
     }
 
     /// Why its leaders wait.
     pub(super) fn obstacle(&self) -> String {
-        match &locked(&self.state).finding {
-            Finding::NotBegun => "the leader of shard 0 has not begun the archive".to_owned(),
-            Finding::Unusable { error, .. } => error.clone(),
+        match &locked(&self.state).presence {
+            Presence::NotBegun => "the leader of shard 0 has not begun the archive".to_owned(),
+            Presence::Unusable { error, .. } => error.clone(),
             _ => "the archive does not answer".to_owned(),
         }
     }
@@ -112,28 +112,28 @@ impl Search {
     }
 
     /// Takes the outcome of a look, unless the record has changed meanwhile.
-    fn conclude(&self, archive: &Archive, facts: Facts, outcome: Result<Finding, ArchiveError>) {
+    fn conclude(&self, archive: &Archive, facts: Facts, outcome: Result<Presence, ArchiveError>) {
         let mut state = locked(&self.state);
         if state.record != facts.record {
             return;
         }
-        let finding = match (outcome, &state.finding) {
-            (Ok(finding), _) => finding,
+        let presence = match (outcome, &state.presence) {
+            (Ok(presence), _) => presence,
             // The uploads retry and report by themselves.
-            (Err(_), Finding::Found) => return,
-            (Err(error), &Finding::Unusable { since, .. }) => {
-                Finding::Unusable { error: error.to_string(), since }
+            (Err(_), Presence::Found) => return,
+            (Err(error), &Presence::Unusable { since, .. }) => {
+                Presence::Unusable { error: error.to_string(), since }
             }
             (Err(error), _) => {
                 let error = error.to_string();
                 tracing::warn!(error, "a request to the archive is retried");
-                Finding::Unusable { error, since: Instant::now() }
+                Presence::Unusable { error, since: Instant::now() }
             }
         };
-        if finding == Finding::Missing && state.finding != finding {
+        if presence == Presence::Missing && state.presence != presence {
             tracing::error!(error = format!("{archive} {MISSING}"), "the archive is missing");
         }
-        state.finding = finding;
+        state.presence = presence;
         self.changed.notify_waiters();
     }
 }
@@ -149,7 +149,7 @@ pub(in crate::replica) async fn while_archive_is_found(node: &Node, work: impl F
 }
 
 fn has_found_archive(node: &Node) -> bool {
-    locked(&node.archiving.search.state).finding == Finding::Found
+    locked(&node.archiving.search.state).presence == Presence::Found
 }
 
 pub(in crate::replica) fn known_record(node: &Node) -> Option<ArchiveRecord> {
@@ -161,7 +161,7 @@ pub(in crate::replica) fn learn_archive(node: &Node, record: Option<ArchiveRecor
     let search = &node.archiving.search;
     let mut state = locked(&search.state);
     if record > state.record && record.map(|record| record.store) == store {
-        *state = State { record, finding: Finding::Unknown };
+        *state = State { record, presence: Presence::Unknown };
         search.changed.notify_waiters();
         node.news.notify_one();
     }
@@ -221,18 +221,18 @@ fn first_shard_if_serving(node: &Node) -> Result<Option<Arc<Shard>>, Broken> {
     Ok(first)
 }
 
-async fn look(node: &Node, archive: &Archive, facts: Facts, id: u64) -> Result<Finding, ArchiveError> {
+async fn look(node: &Node, archive: &Archive, facts: Facts, id: u64) -> Result<Presence, ArchiveError> {
     if facts.may_begin {
         archive.claim(facts.store).await?;
     } else if !archive.is_of(facts.store, facts.record).await? {
-        return Ok(if facts.has_archive { Finding::Missing } else { Finding::NotBegun });
+        return Ok(if facts.has_archive { Presence::Missing } else { Presence::NotBegun });
     }
     if facts.must_record {
         let record = ArchiveRecord::after(facts.record, facts.store, Some(id));
         archive.put_marker(record).await?;
         let _or_by_the_next_look = record_archive(node, record, Instant::now()).await;
     }
-    Ok(Finding::Found)
+    Ok(Presence::Found)
 }
 
 /// Makes the archive in this node's settings that of the store, or records that it has none.
