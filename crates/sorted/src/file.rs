@@ -70,7 +70,7 @@ impl SortedFile {
         self.footer.entries
     }
 
-    /// About the size of its tombstones and of the rows that they hide. Replaced rows do not count.
+    /// About the size of its tombstones and of all values that they hide. A row that was only replaced does not count.
     #[must_use]
     pub fn hidden_bytes(&self) -> u64 {
         self.footer.hidden_bytes

@@ -85,6 +85,22 @@ impl<'a> Layers<'a> {
         self.base.map_or(Ok(None), |base| Ok(base.get(key)?.map(Value::Small)))
     }
 
+    /// The sizes of all stored values of a row together, down to its last deletion. `None` if there is no such row.
+    pub(crate) fn stored_bytes(self, key: &[u8]) -> Result<Option<u64>, Error> {
+        let (hash, mut bytes) = (KeyHash::of(key), None);
+        for file in self.files {
+            match file.get(key, hash)? {
+                Some(Some(value)) => *bytes.get_or_insert(0) += value.size(),
+                Some(None) => return Ok(bytes),
+                None => {}
+            }
+        }
+        if let Some(value) = self.base.map_or(Ok(None), |base| base.get(key))? {
+            *bytes.get_or_insert(0) += value.len() as u64;
+        }
+        Ok(bytes)
+    }
+
     /// Ascending, the entries from `start` on. Descending, those below it.
     pub(crate) fn entries(self, start: &[u8], order: Order) -> Result<Entries<'a>, Error> {
         let heads = Vec::with_capacity(self.files.len() + 1);

@@ -123,7 +123,7 @@ impl Stack {
 
 /// Writes a tombstone, unless the layers below the new file have no such row.
 pub(crate) fn delete(writer: &mut Writer, key: &[u8], below: Layers<'_>) -> Result<(), Error> {
-    below.get(key)?.map_or(Ok(()), |hidden| writer.push_tombstone(key, hidden.size()))
+    below.stored_bytes(key)?.map_or(Ok(()), |hidden_bytes| writer.push_tombstone(key, hidden_bytes))
 }
 
 impl fmt::Debug for Stack {

@@ -61,7 +61,7 @@ impl Writer {
         self.push_entry(key, body)
     }
 
-    /// Adds a tombstone over a row whose value has this size.
+    /// Adds a tombstone over a row whose values have this size.
     pub(crate) fn push_tombstone(&mut self, key: &[u8], value_bytes: u64) -> Result<(), Error> {
         // A merge frees both entries.
         self.hidden_bytes += value_bytes + 2 * (key.len() as u64 + ENTRY_HEAD_BYTES);

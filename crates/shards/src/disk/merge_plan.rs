@@ -79,8 +79,11 @@ impl Layout {
                 Need::Soon => oldest_bytes / 8,
                 Need::Now => oldest_bytes / 64,
             };
+        // A row that has shrunk frees more than its own size, and only a merge finds that out.
+        let may_end_shortage = need == Need::Now && self.unmerged_for >= PERIOD_WHEN_FULL;
         self.base_bytes.is_some()
             || self.is_overdue()
+            || may_end_shortage
             || 2 * self.hidden_bytes >= oldest_bytes + newer_bytes
             || may_free_space
     }
@@ -97,6 +100,8 @@ impl Layout {
 /// folder are renewed as often. It is half of the day that the guide states, and the merges have the other half.
 pub(crate) const ERASURE_PERIOD: Limit =
     Limit::new("ms until replaced rows are erased", 12 * 3_600_000, 3_000);
+/// On a full volume, a table is merged whole after this long.
+const PERIOD_WHEN_FULL: Duration = Duration::from_secs(60);
 /// Each file counts as this much larger. A few tiny ones cost each lookup more than it costs to merge them again and again.
 const SMALL_BYTES: Limit = Limit::new("bytes of a small sorted file", 64 << 10, 64);
 

@@ -241,6 +241,24 @@ fn a_volume_is_full_while_a_merge_still_fits_and_deleting_ends_that() {
 }
 
 #[test]
+fn rows_that_have_shrunk_return_their_space_to_a_full_volume() {
+    let volume = Volume::new(16);
+    let _process = volume.mount().enter();
+    let (disk, machine) = upgraded();
+    store(&machine, 1_000..1_048, true);
+    apply_writes(&machine, &Vec::from_iter((1_000..1_048).map(|number| (key(number), Some(Bytes::new())))));
+    store(&machine, [0], true);
+    disk.drain_journal(true).unwrap();
+    set_unmerged_since(&disk, tables::now_ms() - 60_000);
+    settle(&disk);
+    assert!(disk.room.usage().live_bytes() > 3_000_000, "without need, a minute is too short");
+    volume.set_capacity(Some(volume.used_bytes() + (5 << 20) - 200_000));
+    assert!(matches!(measure(&disk), Some(Problem::DiskFull { .. })));
+    settle(&disk);
+    assert_eq!(measure(&disk), None);
+}
+
+#[test]
 fn overwrites_never_make_a_volume_of_four_times_the_data_low() {
     let volume = Volume::new(12);
     let _process = volume.mount().enter();
@@ -380,9 +398,13 @@ fn the_space_of_replaced_files_counts_as_returning_while_they_are_removed() {
 
 /// As if the table had had its newer files since 1970.
 fn make_overdue(disk: &Disk) {
+    set_unmerged_since(disk, 0);
+}
+
+fn set_unmerged_since(disk: &Disk, since_ms: u64) {
     let tables = &mut locked(&disk.contents).tables;
     let (number, listed) = tables.all().next().map(|(number, listed)| (number, listed.clone())).unwrap();
-    tables.replace(number, (*listed.stack).clone(), listed.unmerged_since_ms.map(|_| 0));
+    tables.replace(number, (*listed.stack).clone(), listed.unmerged_since_ms.map(|_| since_ms));
 }
 
 fn rewrite(disk: &Disk) {

@@ -40,6 +40,17 @@ fn hidden_bytes_are_about_what_a_merge_frees() {
 }
 
 #[test]
+fn a_tombstone_hides_each_value_of_its_row_since_the_last_deletion() {
+    let (_process, folder) = (Disk::new(0).mount().enter(), root());
+    let mut stack = Stack::default();
+    for (id, bytes) in (1..).zip([Some(5_000), None, Some(1_000), Some(1), None]) {
+        let changes = Changes::from([(key(1), bytes.map(|bytes| vec![7; bytes].into()))]);
+        stack = write(&stack, &folder, id, &changes).unwrap();
+    }
+    assert_eq!(stack.files()[0].hidden_bytes() / 100, 10);
+}
+
+#[test]
 fn the_head_of_a_queue_is_found_without_passing_all_that_was_deleted() {
     for order in [Order::Ascending, Order::Descending] {
         let (_process, folder) = (Disk::new(0).mount().enter(), root());
