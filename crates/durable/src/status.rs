@@ -22,8 +22,8 @@ pub struct Status {
     pub copies: u8,
     /// The version of the store that this node's files have: 1 is that of release 0.1.2. 0 while this node knows no store.
     pub version: u32,
-    /// The nodes that run an earlier release or hold the version. They keep the version from rising, as do nodes with replicas that
-    /// are down. Once it has risen they get no replicas.
+    /// The nodes that run an earlier release, hold the version, or lack the disk space for the next one. They keep the version from
+    /// rising, as do nodes with replicas that are down. Once it has risen they get no replicas.
     pub outdated: Vec<NodeId>,
     /// All shards, in order.
     pub shards: Vec<ShardStatus>,

@@ -28,6 +28,43 @@ async fn has_voters(site: &Site, node: &str, copies: u8) -> bool {
 }
 
 #[test]
+fn the_version_waits_for_a_node_that_has_no_room_to_move_its_rows() {
+    in_a_world(|world| async move {
+        let holds = Arc::new(AtomicBool::new(true));
+        let shared = Arc::clone(&holds);
+        let service = move |builder| {
+            let holds = shared.load(Ordering::Relaxed);
+            App::start_with(builder, move |all| all.shards(1).hold_version(holds), |kind| kind)
+        };
+        let site = Site::of(&world, world.start(1, service).await?).await?;
+        let write_all = async || -> sim::Result {
+            for number in 0..40 {
+                let set = move |app: Arc<App>| async move {
+                    app.store.registers("files").set(&number.to_string(), "x".repeat(250_000)).await.map(drop)
+                };
+                site.on("n1", set).await??;
+                world.run_for(SECOND / 2).await;
+            }
+            Ok(())
+        };
+        world.limit_disk("n1", 22 << 20);
+        write_all().await?;
+        holds.store(false, Ordering::Relaxed);
+        world.kill("n1");
+        world.restart("n1");
+        world.run_for(10 * SECOND).await;
+        write_all().await?;
+        let status = site.status("n1").await;
+        assert_eq!((status.version, status.outdated.len()), (4, 1), "{status:?}");
+
+        world.limit_disk("n1", 64 << 20);
+        world.run_for(10 * SECOND).await;
+        assert_eq!(site.status("n1").await.version, durable::STORE_VERSION);
+        Ok(())
+    });
+}
+
+#[test]
 fn the_version_rises_only_when_every_node_with_a_replica_is_up_and_allows_it() {
     in_a_world(|world| async move {
         let holds = Arc::new(AtomicBool::new(true));

@@ -141,6 +141,12 @@ impl Disk {
         self.version() >= SORTED_VERSION
     }
 
+    /// The newest version that the volume has room for.
+    pub(crate) fn fitting_version(&self) -> u32 {
+        let fits = self.has_sorted_files() || self.room.usage().takes_sorted_files();
+        if fits { VERSION } else { SORTED_VERSION - 1 }
+    }
+
     /// Commits the files to a later version of the store. That cannot be undone.
     pub(crate) fn upgrade(&self, version: u32) -> Result<(), Broken> {
         assert!((self.version() + 1..=VERSION).contains(&version), "the version only rises");

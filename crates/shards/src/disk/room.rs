@@ -202,6 +202,11 @@ impl Usage {
         })
     }
 
+    /// Whether the rows of `state.redb` can move into sorted files. Those cannot use its free pages.
+    pub(super) fn takes_sorted_files(self) -> bool {
+        !self.is_full && self.takes_merge(self.state_live_bytes())
+    }
+
     pub(super) fn need(self) -> Need {
         let freed_bytes = self.files.hidden_bytes + self.files.overlap_bytes;
         match self.volume {

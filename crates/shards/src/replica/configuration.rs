@@ -49,7 +49,7 @@ impl Configuration {
 }
 
 pub(super) fn allowed_version(node: &Node) -> u32 {
-    if node.settings.holds_version { node.disk.version() } else { VERSION }
+    if node.settings.holds_version { node.disk.version() } else { node.disk.fitting_version() }
 }
 
 /// Reads the newest replication factor and archive, and begins to upgrade the files if that is due. It runs before each heartbeat.
