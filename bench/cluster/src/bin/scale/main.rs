@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `few-keys`, `hot-key` | writes to 4,096 keys, and to one |
 //! | `keys` | writes to 1,000,000 keys and to 4,000,000. Then reads, memory, disk space, and the start after a crash |
+//! | `million` | only the first figure of `keys` |
 //! | `runs` | runs of three steps, after 150,000 of them |
 //! | `transfers` | transfers among 1,000,000 accounts |
 //! | `index` | pages of an index of 1,000,000 keys |
@@ -14,7 +15,7 @@
 //! | `large-states` | writes to 5,000 states of 100 kB |
 //! | `shards` | writes with two, three and four shards |
 //! | `ten-million`, `forty-million` | like `keys`, with that many |
-//! | `etcd`, `postgres`, `restate` | those peers, beside the first figure of `keys`, and beside `transfers` and `runs` |
+//! | `etcd`, `postgres`, `restate` | those peers, beside `million`, `transfers` and `runs` |
 //!
 //! The default is the rows from `few-keys` to `large-states`. They take about half an hour for each build, and need Linux.
 
@@ -99,5 +100,5 @@ fn sample_of(program: &Path, row: &str) -> Result<Report, Failure> {
 
 const DEFAULT_ROWS: [&str; 8] =
     ["few-keys", "hot-key", "keys", "runs", "transfers", "index", "queue", "large-states"];
-const OTHER_ROWS: [&str; 3] = ["shards", "ten-million", "forty-million"];
+const OTHER_ROWS: [&str; 4] = ["million", "shards", "ten-million", "forty-million"];
 const PEERS: [&str; 3] = ["etcd", "postgres", "restate"];

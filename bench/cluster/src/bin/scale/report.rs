@@ -32,7 +32,8 @@ impl Report {
                     let rates = rates.iter().map(|rate| rate.parse()).collect::<Result<_, _>>()?;
                     report.timelines.push((title.into(), rates));
                 }
-                _ => return Err(format!("a row has printed `{line}`").into()),
+                // Such as the version of a peer.
+                _ => println!("{line}"),
             }
         }
         Ok(report)

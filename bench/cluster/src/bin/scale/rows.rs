@@ -18,9 +18,10 @@ pub async fn sample(row: &str) -> Result<(), Failure> {
     match row {
         "few-keys" => store().await?.writes("writes to 4,096 keys", 0..FEW_KEYS, VALUE_BYTES, SHORT).await,
         "hot-key" => store().await?.writes("writes to one key", 0..1, VALUE_BYTES, SHORT).await,
+        "million" => store().await?.million_keys().await,
         "keys" => {
             let store = store().await?;
-            store.writes("writes to 1,000,000 keys", 0..MILLION, VALUE_BYTES, SUSTAINED).await?;
+            store.million_keys().await?;
             store.many_keys("4,000,000 keys", MILLION..4 * MILLION).await
         }
         "runs" => store().await?.runs().await,
@@ -57,6 +58,10 @@ impl Store {
         fill(new, if bytes > VALUE_BYTES { CALLERS } else { FILLERS }, add.clone()).await?;
         measure(name, &self.nodes.processes, Until::Elapsed(time), move |_| add(fastrand::usize(..keys)))
             .await
+    }
+
+    async fn million_keys(&self) -> Result<(), Failure> {
+        self.writes("writes to 1,000,000 keys", 0..MILLION, VALUE_BYTES, SUSTAINED).await
     }
 
     async fn many_keys(mut self, name: &str, new: Range<usize>) -> Result<(), Failure> {

@@ -70,7 +70,7 @@ pub async fn measure<F: Future<Output = Result<(), Failure>> + Send>(
     until: Until,
     work: impl Fn(Call) -> F + Clone + Send + 'static,
 ) -> Result<(), Failure> {
-    let (began, written_before, sent_before) = (Instant::now(), written_bytes(servers)?, sent_bytes()?);
+    let (began, sent_before) = (Instant::now(), sent_bytes()?);
     let cpu_before = Vec::from_iter(servers.iter().map(Process::cpu));
     let timed = move |call| {
         let work = work(call);
@@ -80,7 +80,6 @@ pub async fn measure<F: Future<Output = Result<(), Failure>> + Send>(
     let (elapsed, calls) = (began.elapsed(), latencies.len() as f64);
     let cpu = servers.iter().zip(cpu_before).map(|(server, before)| (server.cpu() - before).as_secs_f64());
     let cpu_us = Vec::from_iter(cpu.map(|seconds| seconds * 1e6 / calls));
-    let written = (written_bytes(servers)? - written_before) as f64;
     let sent = (sent_bytes()? - sent_before) as f64;
     latencies.sort_unstable();
 
@@ -88,7 +87,6 @@ pub async fn measure<F: Future<Output = Result<(), Failure>> + Send>(
     report::figure("  p99", latencies[latencies.len() * 99 / 100].as_secs_f64() * 1e3, "ms");
     report::figure("  CPU of all nodes", cpu_us.iter().sum(), "µs");
     report::figure("  CPU of the busiest", cpu_us.into_iter().fold(0.0, f64::max), "µs");
-    report::figure("  written by all nodes", written / calls / 1e3, "kB");
     report::figure("  sent to the disk", sent / calls / 1e3, "kB");
 
     // The last window is incomplete.
@@ -99,24 +97,11 @@ pub async fn measure<F: Future<Output = Result<(), Failure>> + Send>(
     Ok(())
 }
 
-/// What the whole machine has sent to its disks.
+/// What the whole machine has sent to its disks. The count of a process would take each dirtied folio whole, which may be many pages.
 fn sent_bytes() -> Result<u64, Failure> {
     let counters = std::fs::read_to_string("/proc/vmstat")?;
     let kib = counters.lines().find_map(|line| line.strip_prefix("pgpgout ")).ok_or("no count of bytes")?;
     Ok(kib.parse::<u64>()? << 10)
-}
-
-/// What the processes have dirtied in the page cache. One changed byte counts as a whole folio, which may be many pages.
-fn written_bytes(servers: &[Process]) -> Result<u64, Failure> {
-    let of = |server: &Process| -> Result<u64, Failure> {
-        let io = std::fs::read_to_string(format!("/proc/{}/io", server.id()))?;
-        Ok(io
-            .lines()
-            .find_map(|line| line.strip_prefix("write_bytes: "))
-            .ok_or("no count of bytes")?
-            .parse()?)
-    };
-    servers.iter().map(of).sum()
 }
 
 /// Replicas and leaders move to their places meanwhile.
