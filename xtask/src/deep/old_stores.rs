@@ -68,7 +68,8 @@ fn open(released: &Path, today: &Path, folder: &Path) -> Result<usize> {
     let mut kills = 0;
     for mib in KILLED_AT_MIB {
         let mut node = start(today)?;
-        until(PATIENCE, || (sorted_bytes(&store)? >= mib << 20).then_some(()).context("no rows have moved"))?;
+        let is_due = || Ok::<_, anyhow::Error>(sorted_bytes(&store)? >= mib << 20 || has_moved()?);
+        until(PATIENCE, || is_due()?.then_some(()).context("no rows have moved"))?;
         node.kill();
         kills += usize::from(!has_moved()?);
     }
@@ -101,8 +102,8 @@ fn sorted_bytes(store: &Path) -> Result<u64> {
 }
 
 const KEYS: usize = 1_000_000;
-/// The sizes of all sorted files. Their rows take about 150 MiB, in two shards.
-const KILLED_AT_MIB: [u64; 4] = [8, 50, 90, 125];
+/// The sizes of all sorted files. Their rows take about 120 MiB, in two shards.
+const KILLED_AT_MIB: [u64; 4] = [8, 40, 75, 105];
 const EMPTY_STATE_BYTES_MAX: u64 = 16 << 20;
 const PATIENCE: Duration = Duration::from_secs(900);
 const PROGRAM: &str = "many-keys";
