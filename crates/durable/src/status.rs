@@ -59,7 +59,7 @@ pub enum Problem {
         /// member, or restore a backup.
         obstacle: Option<String>,
     },
-    /// The volume will soon be full, or has no room for a merge or for a snapshot that a replica needs.
+    /// The volume will soon be full, or has no room for a merge, a snapshot, or the next version of the store.
     DiskLow {
         /// Its free space.
         available_bytes: u64,

@@ -251,7 +251,7 @@ fn shards(store: &StoreInfo) -> Answer {
     }
     text.extend((!outdated.is_empty()).then(|| match version {
         ..clusterluck::durable::STORE_VERSION => {
-            format!("a rollback is still possible: the version waits for {outdated}\n")
+            format!("the store stays at version {version} because of {outdated}: see `clusterluck doctor`\n")
         }
         _ => format!("no replicas are placed on {outdated}: see `clusterluck doctor`\n"),
     }));

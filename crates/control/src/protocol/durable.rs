@@ -24,7 +24,7 @@ pub struct StoreInfo {
     pub kinds: Vec<String>,
     /// The version of the store on this node. A node before 0.1.3 has version 1, and reports 0.
     pub version: u32,
-    /// The nodes that run an earlier release or hold the version, or that are down while it has not risen.
+    /// The nodes that run an earlier release, hold the version or lack disk space for it, or that are down while it has not risen.
     pub outdated: Vec<String>,
     /// A counter that changes while a replica is being filled.
     pub pages_copied: u64,

@@ -28,7 +28,7 @@ impl Caller {
         self.0.forget_version_below(IMPORT_VERSION);
         if !self.0.has_version(IMPORT_VERSION, &key, self.0.deadline(None)).await? {
             return Err(Error::unavailable(format_args!(
-                "an import needs version {IMPORT_VERSION} of the store: upgrade all members, and do not hold the version"
+                "an import needs version {IMPORT_VERSION} of the store: `clusterluck doctor` shows what the upgrade waits for"
             )));
         }
         self.0.ask_about(&key, &Operation::DescribeImport { key: key.clone(), method }).await

@@ -69,9 +69,10 @@ impl Leader {
         let nodes: Vec<_> = self.term.outdated().iter().map(|node| format!("`{node}`")).collect();
         let obstacle = match nodes.is_empty() {
             true => "it rises when all replicas are up".to_owned(),
-            false => {
-                format!("these members run an earlier release or hold the version: {}", nodes.join(", "))
-            }
+            false => format!(
+                "these members run an earlier release, hold the version or lack disk space: {}",
+                nodes.join(", ")
+            ),
         };
         Error::unavailable(format_args!("{features} need version {version} of the store, and {obstacle}"))
     }

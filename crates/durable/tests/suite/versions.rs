@@ -56,10 +56,12 @@ fn the_version_waits_for_a_node_that_has_no_room_to_move_its_rows() {
         write_all().await?;
         let status = site.status("n1").await;
         assert_eq!((status.version, status.outdated.len()), (4, 1), "{status:?}");
+        assert!(matches!(status.problems[..], [durable::Problem::DiskLow { .. }]), "{status:?}");
 
         world.limit_disk("n1", 64 << 20);
         world.run_for(10 * SECOND).await;
-        assert_eq!(site.status("n1").await.version, durable::STORE_VERSION);
+        let status = site.status("n1").await;
+        assert_eq!((status.version, status.problems), (durable::STORE_VERSION, vec![]));
         Ok(())
     });
 }

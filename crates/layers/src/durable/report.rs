@@ -152,7 +152,7 @@ const NOT_REPLICATED: &str =
 const SPLIT_WAITS: &str = "the shard goes on serving: remove the obstacle, or stop the attempts with `clusterluck durable grow off`";
 const READ_ONLY: &str = "it rejects changes, and runs no reminder, message, consumer or workflow; `clusterluck durable writable` ends that";
 const NOT_RETRIED: &str = "fix the cause, and open the store again or restart the node";
-const VERSION_WAITS: &str = "a rollback is still possible; to finish the upgrade, run these members with this release, and without `--hold-store-version`, its variable, or `hold_version` in the code; for version 5 each also needs as much free space as its `state.redb` takes";
+const VERSION_WAITS: &str = "a release with that version can still open the store; to finish the upgrade, run these members with this release, and without `--hold-store-version`, its variable, or `hold_version` in the code; one that reports `disk-low` or `disk-full` needs free space of the size of its `state.redb`, plus 300 MiB";
 const VERSION_ROSE: &str = "run these members with this release, and without `--hold-store-version`, its variable, or `hold_version` in the code; the store can no longer be rolled back";
 
 #[cfg(test)]

@@ -80,7 +80,8 @@ impl Layout {
                 Need::Now => oldest_bytes / 64,
             };
         // A row that has shrunk frees more than its own size, and only a merge finds that out.
-        let may_end_shortage = need == Need::Now && self.unmerged_for >= PERIOD_WHEN_FULL;
+        let periods = u32::try_from(oldest_bytes.div_ceil(PERIOD_BYTES)).unwrap_or(u32::MAX);
+        let may_end_shortage = need == Need::Now && self.unmerged_for >= periods * PERIOD_WHEN_FULL;
         self.base_bytes.is_some()
             || self.is_overdue()
             || may_end_shortage
@@ -100,8 +101,9 @@ impl Layout {
 /// folder are renewed as often. It is half of the day that the guide states, and the merges have the other half.
 pub(crate) const ERASURE_PERIOD: Limit =
     Limit::new("ms until replaced rows are erased", 12 * 3_600_000, 3_000);
-/// On a full volume, a table is merged whole after this long.
+/// On a full volume, a table is merged whole after this long for each `PERIOD_BYTES`. That is many times what the merge takes.
 const PERIOD_WHEN_FULL: Duration = Duration::from_secs(60);
+const PERIOD_BYTES: u64 = 256 << 20;
 /// Each file counts as this much larger. A few tiny ones cost each lookup more than it costs to merge them again and again.
 const SMALL_BYTES: Limit = Limit::new("bytes of a small sorted file", 64 << 10, 64);
 
@@ -152,6 +154,15 @@ mod tests {
         }
         assert_eq!(due(&Layout { base_bytes: Some(MIB), ..of(&[]) }, Need::None), [(0, true)]);
         assert_eq!(due(&Layout { unmerged_for: Duration::MAX, ..of(&[100]) }, Need::Now), []);
+    }
+
+    #[test]
+    fn on_a_full_volume_a_larger_table_is_merged_less_often() {
+        let is_due = |mib, minutes: u32| {
+            let layout = Layout { unmerged_for: minutes * PERIOD_WHEN_FULL, ..of(&[0, mib]) };
+            !due(&layout, Need::Now).is_empty()
+        };
+        assert_eq!([is_due(100, 1), is_due(10_240, 39), is_due(10_240, 40)], [true, false, true]);
     }
 
     #[test]

@@ -19,12 +19,18 @@ use crate::sync::locked;
 #[derive(Default)]
 pub(super) struct Merges {
     running: VecDeque<Running>,
-    /// After a merge has run out of room, none of its class or above begins until then.
-    paused: Option<(u32, Instant)>,
+    paused: Option<Pause>,
     /// Whether the whole merge of a table is due, and does not fit.
     lacks_room: bool,
     /// Such a table of which an eighth or more is deleted.
     stuck_table: Option<u64>,
+}
+
+/// After a merge has run out of room, none of its class or above begins for a while.
+struct Pause {
+    table: u64,
+    class: u32,
+    until: Instant,
 }
 
 struct Running {
@@ -114,7 +120,8 @@ impl Disk {
     /// Gives up a merge that has run out of room. Nothing else has failed.
     fn pause(&self, merges: &mut Merges, running: Running) -> Result<(), Broken> {
         tracing::warn!("no room to merge the files of the durable store: add disk space");
-        merges.paused = Some((running.plan.class, Instant::now() + RETRY_AFTER));
+        let until = Instant::now() + RETRY_AFTER;
+        merges.paused = Some(Pause { table: running.table, class: running.plan.class, until });
         running.merge.discard().map_err(|error| self.health.fail_rows(&error))
     }
 
@@ -169,13 +176,15 @@ impl Merges {
         };
         let mut layouts = Vec::from_iter(tables.iter().map(|table| (table, layout(table))));
         layouts.sort_by_key(|(_, layout)| Reverse((layout.is_overdue(), layout.sizes.len())));
-        self.paused.take_if(|(_, until)| *until <= Instant::now());
+        self.paused.take_if(|pause| pause.until <= Instant::now());
         (self.lacks_room, self.stuck_table) = (self.paused.is_some(), None);
         for ((table, listed), layout) in layouts {
             let Some(plan) = layout.due(usage.need()).find(|plan| self.may_begin(*plan, usage)) else {
+                // The size of a result is only an estimate.
+                let has_run_out = self.paused.as_ref().is_some_and(|pause| pause.table == *table);
                 let is_stuck = |plan: Plan| {
                     plan.is_whole
-                        && !usage.takes_merge(plan.needed_bytes)
+                        && (has_run_out || !usage.takes_merge(plan.needed_bytes))
                         && 7 * layout.hidden_bytes >= plan.needed_bytes
                 };
                 self.stuck_table =
@@ -210,7 +219,7 @@ impl Merges {
         let unwritten =
             |running: &Running| running.plan.needed_bytes.saturating_sub(running.merge.written_bytes());
         let is_free = self.running.iter().all(|running| running.plan.class != plan.class)
-            && self.paused.is_none_or(|(class, _)| plan.class < class);
+            && self.paused.as_ref().is_none_or(|pause| plan.class < pause.class);
         self.lacks_room |=
             plan.is_whole && !usage.takes_merge(plan.needed_bytes.saturating_sub(self.usage().written_bytes));
         is_free && usage.takes_merge(plan.needed_bytes + self.running.iter().map(unwritten).sum::<u64>())

@@ -161,7 +161,7 @@ impl Usage {
         self.is_full
     }
 
-    /// `lacks_room` says that a replica waits for a snapshot which did not fit.
+    /// `lacks_room` says that a snapshot or the next version of the store waits for space.
     pub(crate) fn problem(self, lacks_room: bool) -> Option<Problem> {
         let volume @ Volume { available_bytes, .. } = self.volume?;
         if self.is_full {
@@ -202,9 +202,11 @@ impl Usage {
         })
     }
 
-    /// Whether the rows of `state.redb` can move into sorted files. Those cannot use its free pages.
+    /// Whether the rows of `state.redb` can move into sorted files, which cannot use its free pages, and leave the reserve free.
     pub(super) fn takes_sorted_files(self) -> bool {
-        !self.is_full && self.takes_merge(self.state_live_bytes())
+        self.volume.is_none_or(|volume| {
+            volume.available_bytes >= self.state_live_bytes() + volume.reserve_bytes() * 9 / 8
+        })
     }
 
     pub(super) fn need(self) -> Need {

@@ -294,6 +294,52 @@ fn old_rows_without_room_to_move_stay_where_they_are_until_there_is_room() {
 }
 
 #[test]
+fn the_least_room_that_allows_sorted_files_is_not_full_while_or_after_the_rows_move() {
+    let volume = Volume::new(17);
+    let _process = volume.mount().enter();
+    let (disk, machine) = found();
+    // Small rows fill their pages, so they take nearly as much in a sorted file.
+    for round in 0..8 {
+        let rows = (0..4_000).map(|number| (key(4_000 * round + number), Some(Bytes::from(vec![7; 250]))));
+        apply_writes(&machine, &Vec::from_iter(rows));
+        store(&machine, [], true);
+    }
+    disk.drain_journal(true).unwrap();
+    disk.renew_journal().unwrap();
+    rewrite(&disk);
+    (volume.used_bytes()..).step_by(16 << 10).find(|capacity| {
+        volume.set_capacity(Some(*capacity));
+        measure(&disk);
+        disk.fitting_version() == SORTED_VERSION
+    });
+    disk.upgrade(SORTED_VERSION).unwrap();
+    let assert_not_full = || assert!(!matches!(measure(&disk), Some(Problem::DiskFull { .. })));
+    while disk.merge().unwrap() || disk.delete_merged_rows().unwrap() {
+        assert_not_full();
+    }
+    rewrite(&disk);
+    assert_not_full();
+    assert_eq!(sorted_files().len(), 1);
+}
+
+#[test]
+fn a_table_is_stuck_if_its_merge_runs_out_of_room_on_a_full_volume() {
+    let volume = Volume::new(18);
+    let _process = volume.mount().enter();
+    let (disk, machine) = upgraded();
+    store(&machine, 1_000..1_048, true);
+    store(&machine, 1_000..1_016, false);
+    disk.drain_journal(true).unwrap();
+    volume.set_capacity(Some(volume.used_bytes() + (3 << 20)));
+    assert!(matches!(measure(&disk), Some(Problem::DiskFull { .. })));
+    // As if the estimate of the result were too small.
+    volume.set_capacity(Some(volume.used_bytes() + (1 << 20)));
+    assert!(disk.merge().unwrap());
+    while disk.merge().unwrap() {}
+    assert_eq!(disk.room.usage().stuck_table(), Some(machine.rows.stored().table));
+}
+
+#[test]
 fn a_restart_keeps_the_age_of_unmerged_files_and_a_stop_removes_an_unfinished_merge() {
     let _process = Volume::new(14).mount().enter();
     let (disk, machine) = upgraded();

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::{Node, hosting, staging};
 use crate::disk::{Broken, Disk, ERASURE_PERIOD, Rewrite};
-use crate::format::Request;
+use crate::format::{Request, VERSION};
 use crate::status::{DiskStatus, Status};
 use crate::sync::locked;
 
@@ -23,7 +23,8 @@ pub(super) struct FullPeers(Mutex<BTreeMap<NodeId, Instant>>);
 /// Adds the state of the files.
 pub(crate) fn describe_disk(node: &Node, status: &mut Status) {
     let (usage, scrub) = (node.disk.room.usage(), &node.disk.scrub);
-    let lacks_room = node.shards().iter().any(|shard| shard.shortage().is_some());
+    let version_waits = !node.settings.holds_version && node.disk.fitting_version() < VERSION;
+    let lacks_room = version_waits || node.shards().iter().any(|shard| shard.shortage().is_some());
     status.problems.extend(usage.problem(lacks_room));
     let (used_bytes, reusable_bytes) = usage.rows_bytes();
     status.disk = DiskStatus {

@@ -48,6 +48,10 @@ fn a_tombstone_hides_each_value_of_its_row_since_the_last_deletion() {
         stack = write(&stack, &folder, id, &changes).unwrap();
     }
     assert_eq!(stack.files()[0].hidden_bytes() / 100, 10);
+
+    let stack = Stack::new(Vec::new(), Some(Memory::new(Rows::from([(key(1), vec![7; 2_000].into())]))));
+    let stack = write(&stack, &folder, 6, &delete([1])).unwrap();
+    assert_eq!(stack.files()[0].hidden_bytes() / 100, 20);
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub enum Error {
 impl Error {
     pub(crate) fn needs_version(version: u32, feature: &str) -> Self {
         Self::invalid(format_args!(
-            "{feature} need version {version} of the store: upgrade all members, and do not hold the version"
+            "{feature} need version {version} of the store: `clusterluck doctor` shows what the upgrade waits for"
         ))
     }
 

@@ -21,7 +21,7 @@ document! {
         shards: Vec<Shard> = each(&store.shards, Shard::new),
         /// The version of the store on the queried node. Release 0.1.2 opens only version 1, and 0.1.3 up to 2.
         version: u32 = store.version.max(1),
-        /// The nodes that run an earlier release or hold the version, or that are down while it has not risen.
+        /// The nodes that run an earlier release, hold the version or lack disk space for it, or that are down while it has not risen.
         outdated: Vec<String>,
         /// How far the archive is behind the shards that the queried node leads; null: it has no archive.
         archive_lag_ms: Option<u64>,
