@@ -11,6 +11,7 @@ use clusterluck::workflow::{KIND_PREFIX, Status};
 use super::check::{ACCOUNTS, State};
 use super::load::Load;
 use crate::harness::{TURN_TIMEOUT, app};
+use crate::holds::retry_held_runs;
 
 pub(super) const BOOKS: Server<Book> = Server::named("books");
 pub(super) const SHELVES: Server<Shelf> = Server::named("shelves");
@@ -106,7 +107,11 @@ pub(super) async fn read_when_done(store: &Caller) -> sim::Result<State> {
             state.mirrors.push(store.get(BOOKS).key(format!("mirror {account}")).ids().await?);
         }
         for key in store.kind::<()>(&[KIND_PREFIX, ORDERS.name()].concat()).keys("").take(usize::MAX).await? {
-            if store.get(ORDERS).key(&key).describe().await?.status != Status::Completed {
+            let status = store.get(ORDERS).key(&key).describe().await?.status;
+            if status == Status::Paused {
+                retry_held_runs(store, ORDERS.name()).await?;
+            }
+            if status != Status::Completed {
                 state.unfinished.push(key);
             }
         }

@@ -127,6 +127,7 @@ fn stores_that_are_restored_from_a_failing_archive_keep_every_promise_through_sp
 #[test]
 fn seeds_that_have_failed_pass() {
     for (story, seed) in [
+        (archive::STORY, 5_943), // thirty power losses hold a step back until an operator retries it
         (archive::STORY, 1_000_958), // a restore after two crashes holds a run back for a minute
         (bank::STORY, 1_000_520), // all members that a client knows leave, while the one that it follows hangs
         (bank::STORY, 1_001_010), // a flipped bit in the header of `state.redb` hides its last commit
