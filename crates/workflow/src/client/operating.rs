@@ -54,10 +54,7 @@ impl<I, O> Run<I, O> {
     pub fn resume_with(&self, choices: Resume) -> Command<Resumed> {
         let detailed =
             self.address().call(ResumeInDetail { choices: choices.clone(), is_from_parent: false });
-        Command {
-            newer: Some((detailed, Resumed::from_payload)),
-            ..Command::of(self.address().call(choices))
-        }
+        Command::of(self.address().call(choices)).preferring(detailed, Resumed::from_payload)
     }
 
     /// Has a run that has ended repeat an operation and all later ones, as [`Resume::from`] describes.
@@ -68,7 +65,7 @@ impl<I, O> Run<I, O> {
     /// Deletes the run with its input, journal and progress, and moments later its children. One that has not ended is
     /// [terminated](Self::terminate) first. The result is whether there was one. A new run can then use its key.
     pub fn delete(&self) -> Command<bool> {
-        Command { lookup: Some(Box::new(self.address().call(Describe))), ..self.control(Control::Delete) }
+        self.control(Control::Delete).after_lookup(self.address().call(Describe))
     }
 
     /// Has a schedule start no runs until it is [resumed](Self::resume). The result is `false` if it was paused already.

@@ -10,7 +10,8 @@ use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::{START_TAGS, Workflows};
+use crate::client::Workflows;
+use crate::client::request::START_TAGS;
 use crate::format::error::Error;
 use crate::format::summary::{Status, Summary};
 use crate::server::views::{INDEX_PREFIX, UNINDEXED_PREFIX};
