@@ -65,6 +65,8 @@ impl Phase {
             // A run is resumed. A schedule is set again, or is deleted before its runs have ended.
             Self::Ended { .. } => matches!(next, Self::Waiting(_) | Self::Scheduled(_) | Self::Absent),
         };
+        #[cfg(test)]
+        let is_legal = is_legal && !tests::is_forbidden(self, next);
         if is_legal {
             return Ok(());
         }
@@ -111,18 +113,5 @@ impl Phase {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_illegal_transition_pauses_a_run_and_leaves_an_outcome_alone() {
-        let illegal = Phase::Active.check_transition(&Phase::Absent).expect_err("it has not ended");
-        assert!(illegal.reason.starts_with("a run cannot go from active to absent"), "{}", illegal.reason);
-        assert!(illegal.pauses);
-        let paused = Phase::Paused { reason: illegal.reason, until: Until::OtherThan(1) };
-        assert!(Phase::Active.check_transition(&paused).is_ok());
-
-        let ended = Phase::Ended { at_ms: 0, outcome: Ok(Payload::unit()) };
-        assert!(!ended.check_transition(&Phase::Active).expect_err("it was not resumed").pauses);
-    }
-}
+#[path = "../../tests/unit/phases.rs"]
+mod tests;
