@@ -1,8 +1,8 @@
-//! The objects at the top of an archive, by which a node recognises that of its store under any path.
+//! The objects by which a node recognises the archive of its store under any path, and an archive that is ahead of its store.
 
 use bytes::Bytes;
 
-use super::layout::Identity;
+use super::layout::{GroupId, Identity};
 use super::{Archive, ArchiveError};
 use crate::format::{ArchiveRecord, StoreInfo};
 
@@ -38,6 +38,18 @@ impl Archive {
         Ok(true)
     }
 
+    pub(crate) async fn put_leader(&self, group: GroupId, number: u64) -> Result<(), ArchiveError> {
+        self.put(&group.name_of_leader(number), Bytes::new()).await
+    }
+
+    pub(crate) async fn has_leader(&self, group: GroupId, number: u64) -> Result<bool, ArchiveError> {
+        Ok(self.get(&group.name_of_leader(number)).await?.is_some())
+    }
+
+    pub(crate) fn is_ahead(&self) -> ArchiveError {
+        ArchiveError::Unusable { location: self.to_string(), reason: AHEAD.to_owned() }
+    }
+
     /// It lists only if the object cannot be read. In a folder of release 0.1.4, that is private to the user of one node.
     async fn has_at_top(&self, name: &str) -> Result<bool, ArchiveError> {
         let error = match self.get(name).await {
@@ -53,4 +65,6 @@ fn marker(ArchiveRecord { store, serial, id }: ArchiveRecord) -> Option<String> 
     id.map(|id| format!("archive-{store:016x}-{serial:x}-{id:016x}"))
 }
 
+const AHEAD: &str = "it has a later history of this store, whose data directories were put back from a copy, so nothing is uploaded; \
+    restart the nodes with a new location, and run `clusterluck durable switch-archive`";
 const MARKER: &[u8] = b"The nodes of a Clusterluck store upload only where they find this object.\n";

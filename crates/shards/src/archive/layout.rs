@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! store-1-ID-SHARDS-COPIES                              the format, and the store as it was founded
+//! leaders/ID-SHARD-GENERATION-NUMBER                    empty: that many leaders of a group have begun to upload
 //! ID-SHARD-GENERATION/                                  one Raft group
 //!     data-BASE-IMAGE-NUMBER                            some rows of an image
 //!     image-BASE-IMAGE-LAST-PARTS-STAMP-AHEAD-DEPTH-BYTES   the first row of each part. It is uploaded last
@@ -134,6 +135,10 @@ impl GroupId {
 
     pub(crate) fn name(self, object: Object) -> String {
         format!("{}/{}", self.folder(), object.file())
+    }
+
+    pub(super) fn name_of_leader(self, number: u64) -> String {
+        format!("leaders/{}-{number:x}", self.folder())
     }
 
     /// For a message about a segment of which only the first entry is known.

@@ -259,7 +259,7 @@ fn decoded<T: serde::de::DeserializeOwned>(rows: &Layer, row: &Bytes) -> Option<
 }
 
 /// The rows that a new store does not take as they are.
-static OWN_ROWS: [Bytes; 9] = [
+static OWN_ROWS: [Bytes; 10] = [
     rows::COUNTERS,
     rows::REPLICATED,
     rows::FACTOR,
@@ -269,6 +269,7 @@ static OWN_ROWS: [Bytes; 9] = [
     rows::VERSION,
     rows::ARCHIVE,
     rows::UPLOADED,
+    rows::LEADERS,
 ];
 /// A store below this version has no archive.
 const FIRST_VERSION: u32 = 3;

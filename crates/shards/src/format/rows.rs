@@ -12,6 +12,7 @@
 //! | `Y`, `born` | the store and generation in which a split has made it |
 //! | `Y`, `factor` | the replication factor, if an operator has set one |
 //! | `Y`, `grows` | nothing: the shard splits by itself |
+//! | `Y`, `leaders` | how many leaders have uploaded to an archive, since version 5 |
 //! | `Y`, `read-only` | nothing: the store was restored for reading only |
 //! | `Y`, `split` | its depth and the stage of its split, if it has had one or was made by one |
 //! | `Y`, `stamp` | the stamp of its last entry, if the store has had an archive |
@@ -119,6 +120,7 @@ pub(crate) const AUDIT_MARKER: Bytes = Bytes::from_static(b"\x01\x01A\x00");
 pub(crate) const PIN: &[u8] = b"A";
 pub(crate) const ARCHIVE: Bytes = Bytes::from_static(b"Yarchive");
 pub(crate) const UPLOADED: Bytes = Bytes::from_static(b"Yuploaded");
+pub(crate) const LEADERS: Bytes = Bytes::from_static(b"Yleaders");
 pub(crate) const BORN: Bytes = Bytes::from_static(b"Yborn");
 /// The key of the replication factor, which [`replication_factor`] reads.
 pub const FACTOR: Bytes = Bytes::from_static(b"Yfactor");

@@ -1,6 +1,7 @@
 //! A store records its archive. A node that does not find it uploads nothing and says so, until an operator decides.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use netkernel::host::time_of_day;
@@ -20,6 +21,19 @@ struct Setup {
     volumes: BTreeMap<String, MemoryObjects>,
     is_held_at_3: bool,
     restored_from: Option<History>,
+    copies: Option<ColdCopies>,
+}
+
+/// The files of each node, from before it first started with this setup. A node with an empty disk gets them back.
+type ColdCopies = Arc<Mutex<BTreeMap<String, Vec<(PathBuf, Vec<u8>)>>>>;
+
+fn files_below(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    match storage::read(path) {
+        Ok(bytes) => vec![(path.to_owned(), bytes)],
+        Err(_) => {
+            storage::list(path).unwrap().iter().flat_map(|name| files_below(&path.join(name))).collect()
+        }
+    }
 }
 
 const ALL: [&str; 3] = ["n1", "n2", "n3"];
@@ -28,6 +42,16 @@ impl Setup {
     async fn settings(self) -> sim::Result<Settings> {
         let name = Machine::current().unwrap().name();
         let settings = Settings::default().shards(2).hold_version(self.is_held_at_3);
+        if let Some(copies) = &self.copies {
+            let mut copies = copies.lock().unwrap();
+            let copy = copies.entry(name.clone()).or_insert_with(|| files_below("/data".as_ref()));
+            if !storage::exists("/data/durable".as_ref()) {
+                for (path, bytes) in copy {
+                    storage::create_dir_all(path.parent().unwrap())?;
+                    storage::replace(path, bytes)?;
+                }
+            }
+        }
         if name == "n1" && !storage::exists("/data/durable/state.redb".as_ref()) {
             let (folder, id) = ("/data".as_ref(), name.parse()?);
             if let Some(history) = self.restored_from {
@@ -46,7 +70,7 @@ impl Setup {
 impl Mounted {
     async fn start(world: &World, volume: &MemoryObjects, is_held_at_3: bool) -> sim::Result<Self> {
         let volumes = ALL.map(|node| (node.to_owned(), volume.clone())).into();
-        let setup = Arc::new(Mutex::new(Setup { volumes, is_held_at_3, restored_from: None }));
+        let setup = Arc::new(Mutex::new(Setup { volumes, is_held_at_3, ..Setup::default() }));
         let shared = Arc::clone(&setup);
         let program = move |node: MeshNode| {
             let setup = shared.lock().unwrap().clone();
@@ -239,6 +263,35 @@ fn a_restored_store_does_not_inherit_the_record() {
         assert!(store.switch("n2").await.unwrap_err().to_string().contains("give each store its own"));
         assert_eq!(names(&old), before);
         store.restart(&ALL, Some(&new)).await;
+        store.archives_to(&new).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_store_that_is_put_back_from_a_copy_leaves_its_later_history_alone() {
+    in_a_world(|world| async move {
+        let [old, new] = <[MemoryObjects; 2]>::default();
+        let store = Mounted::start(&world, &old, false).await?;
+        store.setup.lock().unwrap().copies = Some(ColdCopies::default());
+        store.restart(&ALL, Some(&old)).await;
+        store.archives_to(&old).await;
+        assert_eq!(store.site.lines("n3", "tea").await.len(), 2);
+
+        ALL.iter().for_each(|node| world.lose_disk(node));
+        let of_shards = || Vec::from_iter(names(&old).into_iter().filter(|name| name.contains('/')));
+        let before = of_shards();
+        store.restart(&ALL, Some(&old)).await;
+        assert_eq!(store.site.lines("n3", "tea").await.len(), 1);
+        // Neither the command nor further leaders get past it.
+        store.switch("n3").await?;
+        store.restart(&ALL, Some(&old)).await;
+        store.write_and_wait().await;
+        assert_eq!(of_shards(), before);
+        assert_eq!(store.reporting("put back from a copy").await, ["n1", "n2"]);
+
+        store.restart(&ALL, Some(&new)).await;
+        store.switch("n3").await?;
         store.archives_to(&new).await;
         Ok(())
     });

@@ -12,6 +12,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `record` | which archive is the store's, and whether this node finds it |
+//! | `succession` | whether the archive has a later history than this log |
 //! | `resume` | where a new leader continues, and the row that says so |
 //! | `entries` | the entries that the archive needs: keeping, reading and fetching them |
 //! | `segments`, `images` | the uploads |
@@ -25,6 +26,7 @@ mod progress;
 mod record;
 mod resume;
 mod segments;
+mod succession;
 
 use std::convert::Infallible;
 use std::sync::Mutex;
