@@ -11,7 +11,7 @@ use storage::FileError;
 use tokio::sync::Semaphore;
 
 use super::attempt::{self, LISTING_MAX, SILENCE_MAX};
-use super::layout::{Identity, Object};
+use super::layout::{Identity, LEADERS, Object};
 use super::{EMPTIED, ObjectPage, Objects, REQUESTS_AT_ONCE};
 use crate::sync::locked;
 
@@ -57,7 +57,9 @@ impl Objects for FolderObjects {
         let top = self.path.clone();
         let (group, file) = name.split_once('/').unzip();
         let is_in_group = group.is_some();
-        let is_first = group.is_some_and(|group| locked(&self.prepared).insert(group.to_owned()));
+        // The leaders of all shards write to that folder at once.
+        let shard = group.filter(|group| *group != LEADERS);
+        let is_first = shard.is_some_and(|shard| locked(&self.prepared).insert(shard.to_owned()));
         let is_segment = matches!(file.and_then(Object::parse), Some(Object::Segment(_)));
         let is_merge = is_segment && attempt::is_background();
         self.run(&self.threads, name, move |path| {

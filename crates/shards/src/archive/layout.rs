@@ -138,7 +138,7 @@ impl GroupId {
     }
 
     pub(super) fn name_of_leader(self, number: u64) -> String {
-        format!("leaders/{}-{number:x}", self.folder())
+        format!("{LEADERS}/{}-{number:x}", self.folder())
     }
 
     /// For a message about a segment of which only the first entry is known.
@@ -267,6 +267,7 @@ fn numbers(text: &str) -> Option<Vec<u64>> {
     text.split('-').map(|number| u64::from_str_radix(number, 16).ok()).collect()
 }
 
+pub(super) const LEADERS: &str = "leaders";
 /// What an entry takes in memory besides its writes. The size in the name of a segment includes it.
 pub(crate) const ENTRY_BYTES: usize = 48;
 /// Under which number `wire.lock` keeps the shape of these.

@@ -79,8 +79,10 @@ impl Shard {
         let mut surveyor = Surveyor::new(node, self.store.id, archive);
         loop {
             sleep(TURN_PAUSE).await;
-            Box::pin(surveyor.take_turn()).await;
-            *locked(&self.survey) = surveyor.problems();
+            if self.uploads.owns_history() {
+                Box::pin(surveyor.take_turn()).await;
+                *locked(&self.survey) = surveyor.problems();
+            }
         }
     }
 }

@@ -19,7 +19,7 @@ struct Mounted {
 #[derive(Clone, Default)]
 struct Setup {
     volumes: BTreeMap<String, MemoryObjects>,
-    is_held_at_3: bool,
+    held_version: Option<u32>,
     restored_from: Option<History>,
     copies: Option<ColdCopies>,
 }
@@ -41,7 +41,7 @@ const ALL: [&str; 3] = ["n1", "n2", "n3"];
 impl Setup {
     async fn settings(self) -> sim::Result<Settings> {
         let name = Machine::current().unwrap().name();
-        let settings = Settings::default().shards(2).hold_version(self.is_held_at_3);
+        let settings = Settings::default().shards(2).hold_version(self.held_version.is_some());
         if let Some(copies) = &self.copies {
             let mut copies = copies.lock().unwrap();
             let copy = copies.entry(name.clone()).or_insert_with(|| files_below("/data".as_ref()));
@@ -56,8 +56,9 @@ impl Setup {
             let (folder, id) = ("/data".as_ref(), name.parse()?);
             if let Some(history) = self.restored_from {
                 history.restore(None, (folder, &id), &settings, drop).await?;
-            } else if self.is_held_at_3 {
-                shards::found::<()>(folder, &id, &settings, |store| store.upgrade_to(3).map(Ok)).unwrap();
+            } else if let Some(version) = self.held_version {
+                shards::found::<()>(folder, &id, &settings, |store| store.upgrade_to(version).map(Ok))
+                    .unwrap();
             }
         }
         Ok(match self.volumes.get(&name) {
@@ -68,9 +69,9 @@ impl Setup {
 }
 
 impl Mounted {
-    async fn start(world: &World, volume: &MemoryObjects, is_held_at_3: bool) -> sim::Result<Self> {
+    async fn start(world: &World, volume: &MemoryObjects, held_version: Option<u32>) -> sim::Result<Self> {
         let volumes = ALL.map(|node| (node.to_owned(), volume.clone())).into();
-        let setup = Arc::new(Mutex::new(Setup { volumes, is_held_at_3, ..Setup::default() }));
+        let setup = Arc::new(Mutex::new(Setup { volumes, held_version, ..Setup::default() }));
         let shared = Arc::clone(&setup);
         let program = move |node: MeshNode| {
             let setup = shared.lock().unwrap().clone();
@@ -117,6 +118,35 @@ impl Mounted {
         assert_eq!(self.reporting("").await, [""; 0]);
     }
 
+    /// The store goes on, and archives one more write.
+    async fn take_cold_copy(&self, volume: &MemoryObjects) {
+        self.setup.lock().unwrap().copies = Some(ColdCopies::default());
+        self.restart(&ALL, Some(volume)).await;
+        self.archives_to(volume).await;
+        assert_eq!(self.site.lines("n3", "tea").await.len(), 2);
+    }
+
+    /// Neither uploads nor merges change the archive, in spite of the command and of further leaders.
+    async fn put_back_beside(&self, volume: &MemoryObjects) -> sim::Result {
+        let world = &self.site.world;
+        for node in ALL {
+            world.lose_disk(node);
+        }
+        let of_shards = || Vec::from_iter(names(volume).into_iter().filter(|name| name.contains('/')));
+        let before = of_shards();
+        world.set_limit("ms of a merged segment", 25_000);
+        self.restart(&ALL, Some(volume)).await;
+        assert_eq!(self.site.lines("n3", "tea").await.len(), 1);
+        self.switch("n3").await?;
+        self.restart(&ALL, Some(volume)).await;
+        self.write_and_wait().await;
+        // Until a merge is due.
+        world.run_for(tier::pick!(0, 100) * SECOND).await;
+        assert_eq!(of_shards(), before);
+        assert_eq!(self.reporting("put back from a copy").await, ["n1", "n2"]);
+        Ok(())
+    }
+
     async fn switch(&self, node: &str) -> Result<(), Error> {
         self.site
             .nodes
@@ -134,10 +164,10 @@ const MISSING: &str = "does not have the store's archive";
 
 #[test]
 fn a_node_without_its_mount_uploads_nothing_and_reports_that_at_once() {
-    for is_held_at_3 in [false, true] {
+    for held_version in [None, Some(3)] {
         in_a_world(move |world| async move {
             let [volume, local_disk] = <[MemoryObjects; 2]>::default();
-            let store = Mounted::start(&world, &volume, is_held_at_3).await?;
+            let store = Mounted::start(&world, &volume, held_version).await?;
             world.lose_disk("n3");
             store.restart(&["n3"], Some(&local_disk)).await;
             assert_eq!(store.reporting(MISSING).await, ["n3"], "it leads nothing, and has a new disk");
@@ -157,10 +187,10 @@ fn a_node_without_its_mount_uploads_nothing_and_reports_that_at_once() {
 #[tier::slow]
 #[test]
 fn an_operator_begins_anew_after_the_archive_is_lost() {
-    for is_held_at_3 in [false, true] {
+    for held_version in [None, Some(3)] {
         in_a_world(move |world| async move {
             let volume = MemoryObjects::default();
-            let store = Mounted::start(&world, &volume, is_held_at_3).await?;
+            let store = Mounted::start(&world, &volume, held_version).await?;
             volume.with(BTreeMap::clear);
             world.run_for(16 * SECOND).await;
             assert_eq!(store.reporting(MISSING).await, ALL);
@@ -177,7 +207,7 @@ fn an_operator_begins_anew_after_the_archive_is_lost() {
 fn after_a_switch_no_node_uploads_to_the_old_archive() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();
-        let store = Mounted::start(&world, &old, false).await?;
+        let store = Mounted::start(&world, &old, None).await?;
         store.restart(&["n2", "n3"], Some(&new)).await;
         store.switch("n3").await?;
         world.run_for(SECOND).await;
@@ -195,7 +225,7 @@ fn after_a_switch_no_node_uploads_to_the_old_archive() {
 fn a_switch_ends_a_running_merge_of_the_old_archive() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();
-        let store = Mounted::start(&world, &old, false).await?;
+        let store = Mounted::start(&world, &old, None).await?;
         store.restart(&["n3"], Some(&new)).await;
         for _ in 0..8 {
             store.write_and_wait().await;
@@ -219,7 +249,7 @@ fn a_switch_ends_a_running_merge_of_the_old_archive() {
 fn a_setting_that_is_lost_on_all_nodes_is_reported_until_an_operator_confirms_it() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();
-        let store = Mounted::start(&world, &old, false).await?;
+        let store = Mounted::start(&world, &old, None).await?;
         store.restart(&ALL, None).await;
         assert_eq!(store.reporting("this node has none").await, ALL);
         store.switch("n2").await?;
@@ -236,9 +266,9 @@ fn an_upgraded_store_records_only_an_archive_that_it_has_used() {
     in_a_world(|world| async move {
         let [volume, local_disk] = <[MemoryObjects; 2]>::default();
         let markers = || names(&volume).iter().filter(|name| name.starts_with("archive-")).count();
-        let store = Mounted::start(&world, &volume, true).await?;
+        let store = Mounted::start(&world, &volume, Some(3)).await?;
         assert_eq!(markers(), 0);
-        store.setup.lock().unwrap().is_held_at_3 = false;
+        store.setup.lock().unwrap().held_version = None;
         store.restart(&ALL, Some(&local_disk)).await;
         store.write_and_wait().await;
         assert_eq!((store.site.status("n1").await.version, names(&local_disk)), (5, Vec::new()));
@@ -254,7 +284,7 @@ fn an_upgraded_store_records_only_an_archive_that_it_has_used() {
 fn a_restored_store_does_not_inherit_the_record() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();
-        let store = Mounted::start(&world, &old, false).await?;
+        let store = Mounted::start(&world, &old, None).await?;
         ALL.iter().for_each(|node| world.lose_disk(node));
         let (history, before) = (old.archive().history().await?, names(&old));
         store.setup.lock().unwrap().restored_from = Some(history);
@@ -272,24 +302,13 @@ fn a_restored_store_does_not_inherit_the_record() {
 fn a_store_that_is_put_back_from_a_copy_leaves_its_later_history_alone() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();
-        let store = Mounted::start(&world, &old, false).await?;
-        store.setup.lock().unwrap().copies = Some(ColdCopies::default());
-        store.restart(&ALL, Some(&old)).await;
-        store.archives_to(&old).await;
-        assert_eq!(store.site.lines("n3", "tea").await.len(), 2);
-
-        ALL.iter().for_each(|node| world.lose_disk(node));
-        let of_shards = || Vec::from_iter(names(&old).into_iter().filter(|name| name.contains('/')));
-        let before = of_shards();
-        store.restart(&ALL, Some(&old)).await;
-        assert_eq!(store.site.lines("n3", "tea").await.len(), 1);
-        // Neither the command nor further leaders get past it.
-        store.switch("n3").await?;
-        store.restart(&ALL, Some(&old)).await;
-        store.write_and_wait().await;
-        assert_eq!(of_shards(), before);
-        assert_eq!(store.reporting("put back from a copy").await, ["n1", "n2"]);
-
+        let store = Mounted::start(&world, &old, None).await?;
+        store.take_cold_copy(&old).await;
+        // Enough segments for a merge.
+        for _ in 0..tier::pick!(0, 8) {
+            store.write_and_wait().await;
+        }
+        store.put_back_beside(&old).await?;
         store.restart(&ALL, Some(&new)).await;
         store.switch("n3").await?;
         store.archives_to(&new).await;
@@ -297,11 +316,43 @@ fn a_store_that_is_put_back_from_a_copy_leaves_its_later_history_alone() {
     });
 }
 
+#[tier::slow]
+#[test]
+fn a_copy_leaves_an_archive_alone_that_was_begun_after_it() {
+    in_a_world(|world| async move {
+        let volume = MemoryObjects::default();
+        let store = Mounted::start(&world, &volume, None).await?;
+        store.take_cold_copy(&volume).await;
+        store.restart(&ALL, Some(&volume)).await;
+        volume.with(BTreeMap::clear);
+        store.switch("n3").await?;
+        store.archives_to(&volume).await;
+        store.put_back_beside(&volume).await
+    });
+}
+
+#[tier::slow]
+#[test]
+fn a_copy_from_before_an_upgrade_leaves_the_later_history_alone() {
+    in_a_world(|world| async move {
+        let volume = MemoryObjects::default();
+        let store = Mounted::start(&world, &volume, Some(4)).await?;
+        store.take_cold_copy(&volume).await;
+        store.setup.lock().unwrap().held_version = None;
+        // The version rises with the last node, which leads no shard.
+        for nodes in [&ALL[..2], &ALL[2..]] {
+            store.restart(nodes, Some(&volume)).await;
+            store.write_and_wait().await;
+        }
+        store.put_back_beside(&volume).await
+    });
+}
+
 #[test]
 fn an_idle_store_archives_the_present_on_request() {
     in_a_world(|world| async move {
         let volume = MemoryObjects::default();
-        let store = Mounted::start(&world, &volume, false).await?;
+        let store = Mounted::start(&world, &volume, None).await?;
         let now = store.site.nodes.on("n3", |_| async { time_of_day() }).await?;
         world.run_for(SECOND).await;
         assert!(volume.archive().history().await?.latest()? < now);

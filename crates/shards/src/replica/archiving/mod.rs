@@ -4,9 +4,9 @@
 //! yet, within the limits of its journal. Beyond those the archive gets a gap, and begins again with an image.
 //!
 //! ```text
-//!   AwaitingVersion ──▶ AwaitingArchive ──the node finds it──▶ Resuming ──▶ Uploading
-//!                              ▲                                               │
-//!                              └──────────it vanishes, or is switched──────────┘
+//!   AwaitingVersion ──▶ AwaitingArchive ──the node finds it──▶ Comparing ──▶ Resuming ──▶ Uploading
+//!                              ▲                                                             │
+//!                              └───────it vanishes or is switched, or version 5 begins───────┘
 //! ```
 //!
 //! | module | contents |
@@ -137,6 +137,7 @@ impl Shard {
             host::select! {
                 biased;
                 () = node.archiving.search.differs_from(&found) => {}
+                raised = succession::until_counting_begins(self) => raised?,
                 Err(broken) = Box::pin(uploader.run(&mut cursor)) => return Err(broken),
             }
         }
@@ -166,12 +167,10 @@ impl<'a> Uploader<'a> {
     /// `cursor` outlasts a cancellation, so that a leader resumes only once.
     async fn run(self, cursor: &mut Option<Cursor<'a>>) -> Result<Infallible, Broken> {
         let uploads = &self.shard.uploads;
+        succession::take_over(self).await?;
         let cursor = match cursor {
             Some(cursor) => cursor,
-            None => {
-                uploads.enter(Stage::Resuming);
-                cursor.insert(Cursor::new(uploads, resume::find_tail(self).await?))
-            }
+            None => cursor.insert(Cursor::new(uploads, resume::find_tail(self).await?)),
         };
         uploads.enter(Stage::Uploading);
         loop {

@@ -26,6 +26,8 @@ pub(super) enum Stage {
     AwaitingVersion,
     /// This node has not found the store's archive.
     AwaitingArchive,
+    /// It asks whether the archive has a later history than its log, and stays here if so.
+    Comparing,
     /// It finds where the archived log ends.
     Resuming,
     Uploading,
@@ -50,11 +52,17 @@ impl Uploads {
         locked(&self.progress).as_ref().map(|progress| progress.archived)
     }
 
+    /// Whether the archive is known to have this log's history, and no later one.
+    pub(in crate::replica) fn owns_history(&self) -> bool {
+        let stage = locked(&self.progress).as_ref().map(|progress| progress.stage);
+        matches!(stage, Some(Stage::Resuming | Stage::Uploading))
+    }
+
     /// Has the entries up to `index` uploaded at once, and waits for that. It does not wait for an archive that fails or lags.
     pub(in crate::replica) async fn flush(&self, index: u64) {
         let began = Instant::now();
         let is_on_its_way = |progress: &Progress| {
-            matches!(progress.stage, Stage::Resuming | Stage::Uploading)
+            matches!(progress.stage, Stage::Comparing | Stage::Resuming | Stage::Uploading)
                 && progress.archived.index < index
                 && progress.failure.is_none()
                 && progress.complete_at.min(began).elapsed() < FLUSH_LAG_MAX
@@ -160,7 +168,7 @@ fn failure_of(node: &Node, progress: Progress) -> Option<String> {
         _ if lag < FAILURE_GRACE => None,
         Stage::AwaitingVersion => Some("it needs version 3 of the store in every shard".to_owned()),
         Stage::AwaitingArchive => Some(node.archiving.search.obstacle()),
-        Stage::Resuming | Stage::Uploading => {
+        Stage::Comparing | Stage::Resuming | Stage::Uploading => {
             progress.failure.or((lag >= LAG_MAX).then(|| format!("it lags by {} s", lag.as_secs())))
         }
     }

@@ -8,17 +8,18 @@ use bytes::Bytes;
 use netkernel::host;
 use tokio::time::sleep;
 
-use super::{Cursor, POLL, Uploader, entries, record, succession};
+use super::{Cursor, POLL, Uploader, entries, record};
 use crate::archive::layout::{Image, Mark, Object};
 use crate::archive::{ArchiveError, Tail, Uploaded};
 use crate::disk::Broken;
 use crate::format::{encode, rows};
 use crate::replica::shard::Shard;
 
+/// The leader has applied all that its predecessors have committed.
+///
 /// It does not check that the archive still has those objects: the `checks` do, beside the uploads.
 pub(super) async fn find_tail(uploader: Uploader<'_>) -> Result<Tail, Broken> {
     let shard = uploader.shard;
-    succession::take_over(uploader).await?;
     match committed_tail(shard)? {
         Some(tail) if can_continue(uploader, tail).await? => return Ok(tail),
         None if began_empty(shard)? && shard.purged_index() == 0 => return Ok(begin_child(uploader).await),
