@@ -246,7 +246,8 @@ impl Server {
     /// An illegal change is a bug of the engine. It pauses the run, and fails any test but the unit test of that.
     pub(super) fn may_enter(&mut self, next: &Phase, cx: &mut Cx<Self>) -> bool {
         let Err(Illegal { reason, pauses }) = self.phase.check_transition(next) else { return true };
-        debug_assert!(cfg!(test), "{reason}");
+        #[cfg(not(test))]
+        debug_assert!(false, "{reason}");
         tracing::error!(run = own_key(cx), reason, "a workflow has refused an illegal change of phase");
         self.checks.warn(&reason, cx);
         if pauses {
