@@ -2,9 +2,16 @@
 
 use bytes::Bytes;
 
-use super::layout::{GroupId, Identity};
+use super::layout::{GroupId, Identity, seal, unseal};
 use super::{Archive, ArchiveError};
 use crate::format::{ArchiveRecord, StoreInfo};
+
+/// A leader of a group that has begun to upload.
+pub(crate) struct Leader {
+    pub(crate) number: u64,
+    /// `None` if its object is damaged.
+    pub(crate) token: Option<u64>,
+}
 
 impl Archive {
     /// Fails if the archive has another store. Otherwise it belongs to this one from now on.
@@ -38,12 +45,29 @@ impl Archive {
         Ok(true)
     }
 
-    pub(crate) async fn put_leader(&self, group: GroupId, number: u64) -> Result<(), ArchiveError> {
-        self.put(&group.name_of_leader(number), Bytes::new()).await
+    pub(crate) async fn put_leader(
+        &self,
+        group: GroupId,
+        number: u64,
+        token: u64,
+    ) -> Result<(), ArchiveError> {
+        let name = group.name_of_leader(number);
+        self.put(&name, seal(&name, &token)).await
     }
 
-    pub(crate) async fn has_leader(&self, group: GroupId, number: u64) -> Result<bool, ArchiveError> {
-        Ok(self.get(&group.name_of_leader(number)).await?.is_some())
+    /// The one with the highest number up to `limit`, or else number 0. Numbers have no gaps, so this takes no listing.
+    pub(crate) async fn newest_leader(&self, group: GroupId, limit: u64) -> Result<Leader, ArchiveError> {
+        let (mut newest, mut missing) = (Leader { number: 0, token: None }, limit.saturating_add(1));
+        while missing - newest.number > 1 {
+            // It is nearly always one of the last two.
+            let number = if missing >= limit { missing - 1 } else { newest.number.midpoint(missing) };
+            let name = group.name_of_leader(number);
+            match self.get(&name).await? {
+                Some(content) => newest = Leader { number, token: unseal(&name, &content) },
+                None => missing = number,
+            }
+        }
+        Ok(newest)
     }
 
     pub(crate) fn is_ahead(&self) -> ArchiveError {

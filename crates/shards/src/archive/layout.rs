@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! store-1-ID-SHARDS-COPIES                              the format, and the store as it was founded
-//! leaders/ID-SHARD-GENERATION-NUMBER                    empty: that many leaders of a group have begun to upload
+//! leaders/ID-SHARD-GENERATION-NUMBER                    the random token of a leader of that group
 //! ID-SHARD-GENERATION/                                  one Raft group
 //!     data-BASE-IMAGE-NUMBER                            some rows of an image
 //!     image-BASE-IMAGE-LAST-PARTS-STAMP-AHEAD-DEPTH-BYTES   the first row of each part. It is uploaded last

@@ -109,7 +109,10 @@ impl History {
         for (source, mut replay) in sources.iter().zip(replays) {
             let (shard, mut own) = (source.route.shard, Layer::new());
             while let Some((mut writes, bytes)) = replay.next().await? {
-                own.extend(writes.extract_if(.., |(row, _)| OWN_ROWS.contains(row)));
+                own.extend(
+                    writes
+                        .extract_if(.., |(row, _)| OWN_ROWS.contains(row) || row.starts_with(&rows::LEADERS)),
+                );
                 files = write(files, shard, writes).await?;
                 transfer.bytes = bytes_total.min(transfer.bytes.saturating_add(bytes));
                 progress(transfer);
@@ -258,8 +261,8 @@ fn decoded<T: serde::de::DeserializeOwned>(rows: &Layer, row: &Bytes) -> Option<
     postcard::from_bytes(rows.get(row)?.as_ref()?).ok()
 }
 
-/// The rows that a new store does not take as they are.
-static OWN_ROWS: [Bytes; 10] = [
+/// The rows that a new store does not take as they are, besides those of the leaders.
+static OWN_ROWS: [Bytes; 9] = [
     rows::COUNTERS,
     rows::REPLICATED,
     rows::FACTOR,
@@ -269,7 +272,6 @@ static OWN_ROWS: [Bytes; 10] = [
     rows::VERSION,
     rows::ARCHIVE,
     rows::UPLOADED,
-    rows::LEADERS,
 ];
 /// A store below this version has no archive.
 const FIRST_VERSION: u32 = 3;

@@ -13,6 +13,7 @@
 //! | `Y`, `factor` | the replication factor, if an operator has set one |
 //! | `Y`, `grows` | nothing: the shard splits by itself |
 //! | `Y`, `leaders` | how many leaders have uploaded to an archive, since version 5 |
+//! | `Y`, `leaders`, number | the random token of each of them |
 //! | `Y`, `read-only` | nothing: the store was restored for reading only |
 //! | `Y`, `split` | its depth and the stage of its split, if it has had one or was made by one |
 //! | `Y`, `stamp` | the stamp of its last entry, if the store has had an archive |
@@ -156,6 +157,10 @@ pub fn after(row: &[u8]) -> Bytes {
 pub fn end_of(prefix: &[u8]) -> Bytes {
     let last = prefix.iter().rposition(|byte| *byte < u8::MAX).expect("every row begins with a letter");
     [&prefix[..last], &[prefix[last] + 1]].concat().into()
+}
+
+pub(crate) fn leader(number: u64) -> Bytes {
+    [&LEADERS[..], &number.to_be_bytes()].concat().into()
 }
 
 /// The bytes of all keys and values.

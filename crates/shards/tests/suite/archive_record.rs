@@ -126,12 +126,19 @@ impl Mounted {
         assert_eq!(self.site.lines("n3", "tea").await.len(), 2);
     }
 
-    /// Neither uploads nor merges change the archive, in spite of the command and of further leaders.
     async fn put_back_beside(&self, volume: &MemoryObjects) -> sim::Result {
+        ALL.iter().for_each(|node| self.site.world.lose_disk(node));
+        self.stays_out_of(volume).await
+    }
+
+    async fn move_to(&self, volume: &MemoryObjects) -> sim::Result {
+        self.restart(&ALL, Some(volume)).await;
+        Ok(self.switch("n3").await?)
+    }
+
+    /// Neither uploads nor merges change the archive, in spite of the command and of further leaders.
+    async fn stays_out_of(&self, volume: &MemoryObjects) -> sim::Result {
         let world = &self.site.world;
-        for node in ALL {
-            world.lose_disk(node);
-        }
         let of_shards = || Vec::from_iter(names(volume).into_iter().filter(|name| name.contains('/')));
         let before = of_shards();
         world.set_limit("ms of a merged segment", 25_000);
@@ -158,6 +165,10 @@ impl Mounted {
 
 fn names(volume: &MemoryObjects) -> Vec<String> {
     volume.with(|objects| objects.keys().cloned().collect())
+}
+
+fn leaders(volume: &MemoryObjects) -> Vec<String> {
+    names(volume).into_iter().filter(|name| name.starts_with("leaders/")).collect()
 }
 
 const MISSING: &str = "does not have the store's archive";
@@ -309,11 +320,49 @@ fn a_store_that_is_put_back_from_a_copy_leaves_its_later_history_alone() {
             store.write_and_wait().await;
         }
         store.put_back_beside(&old).await?;
-        store.restart(&ALL, Some(&new)).await;
-        store.switch("n3").await?;
+        store.move_to(&new).await?;
         store.archives_to(&new).await;
         Ok(())
     });
+}
+
+#[test]
+fn a_copy_that_has_had_more_leaders_elsewhere_cannot_return_to_the_old_archive() {
+    in_a_world(|world| async move {
+        let [old, new] = <[MemoryObjects; 2]>::default();
+        let store = Mounted::start(&world, &old, None).await?;
+        store.take_cold_copy(&old).await;
+        ALL.iter().for_each(|node| world.lose_disk(node));
+        store.move_to(&new).await?;
+        while leaders(&old).iter().any(|name| !leaders(&new).contains(name)) {
+            store.restart(&ALL, Some(&new)).await;
+        }
+        store.restart(&ALL, Some(&new)).await;
+        store.stays_out_of(&old).await
+    });
+}
+
+#[test]
+fn a_store_returns_to_its_earlier_archive_whose_leaders_are_damaged_or_whole() {
+    for is_damaged in tier::pick!(&[false][..], &[false, true][..]) {
+        in_a_world(move |world| async move {
+            let [old, new] = <[MemoryObjects; 2]>::default();
+            let store = Mounted::start(&world, &old, None).await?;
+            store.move_to(&new).await?;
+            for _ in 0..3 {
+                store.restart(&ALL, Some(&new)).await;
+            }
+            for name in leaders(&old).into_iter().filter(|_| *is_damaged) {
+                old.with(|objects| objects.insert(name, "other bytes than were uploaded".into()));
+            }
+            store.move_to(&old).await?;
+            store.write_and_wait().await;
+            assert_eq!(store.reporting("put back from a copy").await, [""; 0]);
+            let (all, earlier) = (leaders(&old), leaders(&new));
+            assert!(all.len() > earlier.len() && earlier.iter().all(|name| all.contains(name)), "{all:?}");
+            Ok(())
+        });
+    }
 }
 
 #[tier::slow]

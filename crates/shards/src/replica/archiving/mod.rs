@@ -29,8 +29,8 @@ mod segments;
 mod succession;
 
 use std::convert::Infallible;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use netkernel::host;
@@ -63,6 +63,8 @@ pub(super) struct Archiving {
     parts: Semaphore,
     /// Held while a check lists the archive.
     listing: tokio::sync::Mutex<()>,
+    /// Tells this process from all others in the [`succession`] of leaders.
+    token: OnceLock<u64>,
     /// Since the node opened its files.
     uploaded_objects: AtomicU64,
     uploaded_bytes: AtomicU64,
@@ -93,6 +95,7 @@ impl Default for Archiving {
             search: Search::default(),
             parts: Semaphore::new(PARTS_AT_ONCE),
             listing: tokio::sync::Mutex::new(()),
+            token: OnceLock::new(),
             uploaded_objects: AtomicU64::new(0),
             uploaded_bytes: AtomicU64::new(0),
         }

@@ -46,7 +46,7 @@ pub(in crate::replica) async fn refound(
     let rows = &shard.machine.rows;
     rows.overwrite(Vec::from_iter(shard.unapplied()?));
     let counters = shard.read_row(&rows::COUNTERS)?.unwrap_or_default();
-    rows.overwrite(vec![skipping_numbers(counters), (rows::REPLICATED, None)]);
+    rows.overwrite(vec![skipping_numbers(counters), (rows::REPLICATED, None), (rows::LEADERS, None)]);
     rows.overwrite(Vec::from_iter(shard.shape()?.recovered(depth)));
     hosting.start(health.blocking(move || disk.refound(number, head)).await?).await?;
     Ok(true)
