@@ -242,9 +242,18 @@ impl Disk {
     }
 
     /// Turns the rows of a replica that has stopped into those of a new replica.
-    pub(crate) fn refound(self: &Arc<Self>, shard: ShardId, head: Head) -> Result<Machine, Broken> {
+    ///
+    /// `writes` commit with the new head. A checkpoint must not store them for the old replica, which a crash would bring back.
+    pub(crate) fn refound(
+        self: &Arc<Self>,
+        shard: ShardId,
+        head: Head,
+        writes: Layer,
+    ) -> Result<Machine, Broken> {
         let mut contents = locked(&self.contents);
-        let (old, changes) = contents.rows.remove(&shard).expect("the caller has found the replica").freeze();
+        let rows = contents.rows.remove(&shard).expect("the caller has found the replica");
+        rows.overwrite(Vec::from_iter(writes));
+        let (old, changes) = rows.freeze();
         let head = Head { table: old.table, ..head };
         contents.meta.heads.insert(shard, head.clone());
         self.store_rows(&mut contents, &[(head.table, &changes)])?;

@@ -43,12 +43,11 @@ pub(in crate::replica) async fn refound(
         return Ok(true);
     };
     hosting.retire(&shard).await?;
-    let rows = &shard.machine.rows;
-    rows.overwrite(Vec::from_iter(shard.unapplied()?));
-    let counters = shard.read_row(&rows::COUNTERS)?.unwrap_or_default();
-    rows.overwrite(vec![skipping_numbers(counters), (rows::REPLICATED, None), (rows::LEADERS, None)]);
-    rows.overwrite(Vec::from_iter(shard.shape()?.recovered(depth)));
-    hosting.start(health.blocking(move || disk.refound(number, head)).await?).await?;
+    let mut writes = shard.unapplied()?;
+    let counters = shard.logged_row(&writes, &rows::COUNTERS)?.unwrap_or_default();
+    writes.extend([skipping_numbers(counters), (rows::REPLICATED, None), (rows::LEADERS, None)]);
+    writes.extend(shard.shapes()?.logged.recovered(depth));
+    hosting.start(health.blocking(move || disk.refound(number, head, writes)).await?).await?;
     Ok(true)
 }
 
