@@ -90,11 +90,17 @@ impl Store {
         Self { node, gate, place }
     }
 
-    /// `durable` with these words.
-    fn command(&self, words: &str) -> Command {
+    fn clusterluck(&self) -> Command {
         let address = self.node.address().to_string();
         let mut command = self.place.towards(address.rsplit(':').next().unwrap());
-        command.current_dir(self.place.path()).args(["--timeout", "100s", "durable"]).args(words.split(' '));
+        command.current_dir(self.place.path()).args(["--timeout", "100s"]);
+        command
+    }
+
+    /// `durable` with these words.
+    fn command(&self, words: &str) -> Command {
+        let mut command = self.clusterluck();
+        command.arg("durable").args(words.split(' '));
         command
     }
 

@@ -40,7 +40,9 @@ const RUNBOOKS: &str = "docs/pages/runbooks.md";
 
 #[test]
 fn a_test_types_every_command_of_the_runbooks() {
-    let sources = files_in("crates/cli/tests/binary").into_iter().filter(|file| file.ends_with(".rs"));
+    let files =
+        [files_in("crates/cli/tests/binary"), files_in("crates/cli/tests/binary/data_files")].concat();
+    let sources = files.into_iter().filter(|file| file.ends_with(".rs"));
     let sources: String = sources.map(|file| read(&file)).collect();
     let typed = sources.split("from_runbooks(").filter_map(|call| call.split('"').nth(1));
     let (typed, page): (BTreeSet<&str>, _) = (typed.collect(), read(RUNBOOKS));

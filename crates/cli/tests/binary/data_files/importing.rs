@@ -3,7 +3,8 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 
 use super::{ACCOUNTS, AccountMethods, BY_INITIAL, Gate, PATIENCE, Store};
-use crate::support::{eventually, piped, running};
+use crate::guide::from_runbooks;
+use crate::support::{eventually, finished, piped, running};
 
 /// More calls, or states of 600 bytes, than are on their way at once.
 const ROWS: usize = 5_000;
@@ -188,4 +189,30 @@ async fn a_state_with_more_rows_than_a_batch_is_imported_whole_and_replaces_the_
     }
     store.node.get(ACCOUNTS).key("ada").note("next".to_owned(), 1.into()).await.unwrap();
     assert_eq!(store.exported("accounts/notes").await[3], json!({"key": "ada", "entry": 3, "value": "next"}));
+}
+
+#[tokio::test]
+async fn the_runbook_corrects_one_key_and_keeps_its_rows() {
+    let store = Store::start().await;
+    let succeeds = async |arguments: Vec<&str>| {
+        let run = finished(store.clusterluck().args(arguments)).await;
+        assert!(run.success, "{run:?}");
+    };
+    store.add("17", 5).await;
+    store.add("170", 6).await;
+    let note = ["accounts", "note", r#"{"text": "kept", "limit": "1.5"}"#, "17"];
+    succeeds(from_runbooks("call <kind> <method> <arguments> --key <key>", &note)).await;
+
+    let values = ["accounts", "17", "fix"];
+    succeeds(from_runbooks("durable export <kind> --prefix <key> --with-rows --to <folder>", &values)).await;
+    let states = store.read("fix/accounts.jsonl");
+    store.write(
+        "fix/accounts.jsonl",
+        &states.lines().next().unwrap().replace(r#""cents":5"#, r#""cents":50"#),
+    );
+    store.add("170", 1).await;
+    succeeds(from_runbooks("durable import <kind> <folder> --replace", &["accounts", "fix"])).await;
+
+    assert_eq!(store.balances().await, [50, 7]);
+    assert_eq!(store.exported("accounts/notes").await[0]["value"], "kept");
 }
