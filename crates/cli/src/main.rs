@@ -45,6 +45,7 @@ mod datafiles;
 mod demo;
 mod doctor;
 mod echo;
+mod encoding;
 mod log;
 mod order;
 mod output;

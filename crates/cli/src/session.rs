@@ -12,7 +12,6 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, anyhow, bail};
 use clap::{Parser, Subcommand};
 use clusterluck::control::process::Signals;
-use clusterluck::netkernel::input::text;
 use etcetera::BaseStrategy;
 use rustyline::error::ReadlineError;
 use rustyline::history::FileHistory;
@@ -23,6 +22,7 @@ use self::completion::Completion;
 use crate::args::Options;
 use crate::client::Session;
 use crate::commands::NodeCommand;
+use crate::encoding::Text;
 use crate::output::{
     AlreadyReported, Format, is_output_closed, note, print_failure, print_line, print_text, warn,
 };
@@ -97,7 +97,7 @@ pub(crate) fn run(options: &Options, format: Format, runtime: &Runtime) -> Resul
 /// line stops all remaining lines.
 fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
     let mut failed = 0_usize;
-    let mut input = text::Reader::new(io::stdin().lock());
+    let mut input = Text::new(io::stdin().lock()).context(READ_FAILED)?;
     while let Some(line) = next_line(&mut input, LINE_BYTES_MAX).context(READ_FAILED)? {
         let ran = line.and_then(|line| one(&line, options, format, runtime));
         match ran {
@@ -111,7 +111,9 @@ fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
                 if error.is::<Interrupted>() {
                     break;
                 }
-                if error.is::<TooLong>() && !skip_line(&mut input, SKIPPED_BYTES_MAX).context(READ_FAILED)? {
+                if error.is::<TooLong>()
+                    && !skip_line(&mut input.bytes, SKIPPED_BYTES_MAX).context(READ_FAILED)?
+                {
                     warn(&format!(
                         "the line has not ended after {SKIPPED_BYTES_MAX} more bytes: no more commands are read"
                     ));
@@ -125,16 +127,17 @@ fn piped(options: &Options, format: Format, runtime: &Runtime) -> Result<()> {
 }
 
 /// Reads a line, or `None` at the end of the input. A line that is [`TooLong`] fails at once, because it may never end.
-fn next_line(input: &mut impl BufRead, bytes_max: u64) -> io::Result<Option<Result<String>>> {
+fn next_line(input: &mut Text<impl BufRead>, bytes_max: u64) -> io::Result<Option<Result<String>>> {
     let mut line = Vec::new();
-    if input.take(bytes_max + 1).read_until(b'\n', &mut line)? == 0 {
+    if input.bytes.by_ref().take(bytes_max + 1).read_until(b'\n', &mut line)? == 0 {
         return Ok(None);
     }
     line.pop_if(|last| *last == b'\n');
+    line.pop_if(|last| *last == b'\r');
     if line.len() as u64 > bytes_max {
         return Ok(Some(Err(TooLong { bytes_max }.into())));
     }
-    Ok(Some(String::from_utf8(line).context("this line is not UTF-8")))
+    Ok(Some(input.checked(line)))
 }
 
 /// Discards the rest of a line. Returns whether it has ended within `bytes_max`.
@@ -252,10 +255,10 @@ mod tests {
 
     #[test]
     fn a_line_that_is_too_long_fails_alone() {
-        let mut input = &b"ping\nnodes\nping and more\n\nhas"[..];
+        let mut input = Text::new(&b"ping\nnodes\nping and more\n\r\nhas"[..]).unwrap();
         let mut lines = Vec::new();
         while let Some(line) = next_line(&mut input, 4).unwrap() {
-            assert!(line.is_ok() || skip_line(&mut input, 9).unwrap());
+            assert!(line.is_ok() || skip_line(&mut input.bytes, 9).unwrap());
             lines.push(line.unwrap_or_else(|error| error.to_string()));
         }
         let refused = "this line is longer than 4 bytes, and was not executed";

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::sync::Arc;
 
-use clusterluck::netkernel::input::text;
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -84,12 +84,10 @@ impl Records {
         {
             return Err(Fault::new(1, "this is a workbook or a compressed file: save it as CSV"));
         }
-        // Line breaks within quotes are data, unless a program has converted those of the whole file.
-        let first_break = raw.iter().find(|byte| matches!(byte, b'\r' | b'\n'));
-        let is_plain = first_break == Some(&b'\n') && matches!(raw[..], [1..0x80, 1..=u8::MAX, ..]);
-        let (head, input) = if is_plain { (raw, input) } else { peek(Box::new(text::Reader::new(input)))? };
+        let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
+        let (head, input) = peek(Box::new(BufReader::with_capacity(BUFFER_BYTES, text)))?;
         let source = match head.trim_ascii_start() {
-            [] | [b'{', ..] => Source::JsonLines(Box::new(text::Reader::new(input)), 0),
+            [] | [b'{', ..] => Source::JsonLines(input, 0),
             [b'[', rest @ ..] if matches!(rest.trim_ascii_start(), [b'{' | b']', ..]) => {
                 return Err(Fault::new(
                     1,

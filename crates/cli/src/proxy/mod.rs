@@ -13,8 +13,8 @@ use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use clusterluck::control::NodeInfo;
 use clusterluck::control::process::Signals;
-use clusterluck::netkernel::input::text::Decoder;
 use clusterluck::netkernel::{Address, KeyRing, NodeId};
+use encoding_rs::{Decoder, UTF_8};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
@@ -93,7 +93,8 @@ impl Proxy {
 
     async fn play(&self, options: &Options, format: Format, network: &Network) -> Result<()> {
         let ids: Vec<&str> = self.nodes.iter().map(|(id, _)| id.as_str()).collect();
-        let mut script = Script { input: tokio::io::stdin(), decoder: Decoder::default(), come: Vec::new() };
+        let mut script =
+            Script { input: tokio::io::stdin(), decoder: UTF_8.new_decoder(), come: String::new() };
         let mut failed = false;
         // The nodes depend on the proxy, so a mistyped command must not stop it.
         let mut say = |error| {
@@ -122,15 +123,15 @@ impl Proxy {
 struct Script<I> {
     input: I,
     decoder: Decoder,
-    come: Vec<u8>,
+    come: String,
 }
 
 impl<I: AsyncRead + Unpin> Script<I> {
     /// Waits for a line, and returns all that have arrived. A script from a file or a pipe arrives at once, so it can be
     /// validated before its first command is executed.
     async fn next(&mut self) -> Result<Option<String>> {
-        let lines: Vec<u8> = loop {
-            if let Some(end) = self.come.iter().rposition(|byte| *byte == b'\n') {
+        let lines: String = loop {
+            if let Some(end) = self.come.rfind('\n') {
                 break self.come.drain(..=end).collect();
             }
             ensure!(
@@ -139,12 +140,16 @@ impl<I: AsyncRead + Unpin> Script<I> {
             );
             let mut piece = Vec::with_capacity(SCRIPT_BYTES);
             self.input.read_buf(&mut piece).await.context("cannot read the script")?;
-            self.decoder.push(&piece, &mut self.come);
+            self.come.reserve(self.decoder.max_utf8_buffer_length(piece.len()).expect("a piece is small"));
+            // `read_all` rejects a line with a replaced character.
+            let _ = self.decoder.decode_to_string(&piece, &mut self.come, piece.is_empty());
             if piece.is_empty() {
+                // A decoder must not be used after its last piece.
+                self.decoder = UTF_8.new_decoder();
                 break mem::take(&mut self.come);
             }
         };
-        Ok(Some(String::from_utf8_lossy(&lines).into_owned()).filter(|lines| !lines.is_empty()))
+        Ok(Some(lines).filter(|lines| !lines.is_empty()))
     }
 }
 

@@ -82,7 +82,9 @@ pub(super) fn read(line: &str, nodes: &[&str]) -> Result<Option<Directive>> {
 pub(super) fn read_all<'a>(lines: &'a str, nodes: &[&str]) -> Result<Vec<(&'a str, Directive)>> {
     let mut orders = Vec::new();
     for (at, line) in lines.lines().enumerate() {
-        let directive = read(line, nodes).map_err(|error| match lines.lines().count() {
+        let is_text = !line.contains(['\0', char::REPLACEMENT_CHARACTER]);
+        let directive = if is_text { read(line, nodes) } else { Err(anyhow!(crate::encoding::NOT_TEXT)) };
+        let directive = directive.map_err(|error| match lines.lines().count() {
             1 => error,
             lines => error.context(format!("none of these {lines} lines was executed: line {}", at + 1)),
         })?;

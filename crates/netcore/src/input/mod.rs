@@ -1,10 +1,9 @@
-//! Input that people write by hand: text files, environment variables and times. Every layer reads them through this module, and
+//! Input that people write by hand: environment variables and periods. Every layer reads them through this module, and
 //! shortens the errors that quote them.
 //!
 //! It is not a public interface.
 
 pub mod quote;
-pub mod text;
 pub mod time;
 pub mod variable;
 

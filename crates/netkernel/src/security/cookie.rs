@@ -43,7 +43,7 @@ impl Cookie {
         Ok(cookie)
     }
 
-    /// Reads a cookie file: 64 hexadecimal digits in UTF-8 or UTF-16, white space around them ignored.
+    /// Reads a cookie file: 64 hexadecimal digits, white space around them ignored. It is UTF-8, or UTF-16 with a byte-order mark.
     ///
     /// On Unix, a file that other users can read is rejected. Group read access is allowed only if root owns the file, as with
     /// secrets that systemd and Kubernetes mount. On Windows, permissions are not checked.

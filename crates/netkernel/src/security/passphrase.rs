@@ -118,7 +118,8 @@ impl Cookie {
             FileError::NotAFile => PassphraseError::NotAFile { path: shown() },
             FileError::Shared(mode) => PassphraseError::Shared { path: shown(), mode },
         })?;
-        Self::from_passphrase(&text)
+        // An editor that takes a mark for text adds a second one.
+        Self::from_passphrase(text.trim_start_matches(netcore::input::BYTE_ORDER_MARK))
     }
 }
 
@@ -162,6 +163,21 @@ mod tests {
         }
         let error = Cookie::from_passphrase(&"x".repeat(1_025)).unwrap_err();
         assert!(matches!(error, PassphraseError::Long { most: 1_024 }));
+    }
+
+    #[test]
+    fn a_passphrase_file_gives_the_cookie_of_its_text_or_is_rejected() {
+        let cookie_of = |bytes: &[u8]| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, bytes).unwrap();
+            Cookie::from_passphrase_file(&file)
+        };
+        let text = "correct horse\r\nbattery staple";
+        let marked_twice = format!("\u{feff}\u{feff}{text}\r\n");
+        let cookie = cookie_of(&Vec::from_iter(marked_twice.encode_utf16().flat_map(u16::to_le_bytes)));
+        assert_eq!(*cookie.unwrap().reveal(), *Cookie::from_passphrase(text).unwrap().reveal());
+        let unmarked = cookie_of(&Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes)));
+        assert!(matches!(unmarked, Err(PassphraseError::Unreadable { .. })), "{unmarked:?}");
     }
 
     #[test]

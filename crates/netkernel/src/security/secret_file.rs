@@ -3,8 +3,9 @@
 use std::io;
 use std::path::Path;
 
-use netcore::input::text;
 use zeroize::Zeroizing;
+
+use crate::input::text;
 
 /// Why such a file is not used.
 pub(super) enum FileError {
@@ -33,7 +34,7 @@ fn read_unless(path: &Path, is_shared: fn(u32, u32) -> bool) -> Result<Zeroizing
     if is_shared(permissions.owner, permissions.mode) {
         return Err(FileError::Shared(permissions.mode));
     }
-    text::decode_verbatim(&bytes[..len])
+    text::decode(&bytes[..len])
         .map_err(|error| FileError::Unreadable(io::Error::new(io::ErrorKind::InvalidData, error)))
 }
 

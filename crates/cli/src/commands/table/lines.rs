@@ -19,13 +19,14 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clusterluck::control::{TableKey, TableRecord, TableValue};
-use clusterluck::netkernel::input::text;
 use clusterluck::table::Json;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::encoding::Text;
 use crate::render::json::for_terminal;
+use crate::values::unmarked;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encoding {
@@ -143,7 +144,9 @@ impl<W: Write> Writer<W> {
 
 /// Its errors name the line.
 pub(super) struct Reader<R> {
-    input: text::Reader<R>,
+    input: Text<R>,
+    /// It is read ahead, because it tells a backup from an export.
+    first_line: Vec<u8>,
     encoding: Encoding,
     checksum: u64,
     /// The number of the last line that was read.
@@ -154,13 +157,15 @@ pub(super) struct Reader<R> {
 
 impl<R: BufRead> Reader<R> {
     pub(super) fn new(input: R, encoding: Encoding) -> Result<Self> {
-        let mut input = text::Reader::new(input);
-        match (input.fill_buf()?.starts_with(MAGIC), encoding) {
+        let mut input = Text::new(input)?;
+        let mut first_line = Vec::new();
+        input.bytes.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut first_line)?;
+        match (first_line.starts_with(MAGIC), encoding) {
             (true, Encoding::Json) => bail!("line 1: this is a backup, which `restore` reads"),
             (false, Encoding::Stored) => bail!("line 1: this is not a backup; `import` reads JSON Lines"),
             _ => {}
         }
-        let mut reader = Self { input, encoding, checksum: 0, line: 0, tag: None };
+        let mut reader = Self { input, first_line, encoding, checksum: 0, line: 0, tag: None };
         if encoding == Encoding::Stored {
             reader.tag = Some(reader.header().context("line 1")?.tag);
         }
@@ -182,7 +187,7 @@ impl<R: BufRead> Reader<R> {
     fn record(&mut self, now_ms: u64) -> Result<Option<TableRecord>> {
         let Some(json) = self.json()? else { return Ok(None) };
         if self.encoding == Encoding::Stored && json == TRAILER {
-            ensure!(self.input.fill_buf()?.is_empty(), "data follows the end of the backup");
+            ensure!(self.input.bytes.fill_buf()?.is_empty(), "data follows the end of the backup");
             return Ok(None);
         }
         // serde would also take an array of the fields.
@@ -214,20 +219,24 @@ impl<R: BufRead> Reader<R> {
     /// The next line without its checksum. An export may have blank lines, and may end anywhere.
     fn json(&mut self) -> Result<Option<String>> {
         let line = loop {
-            let mut line = Vec::new();
+            let mut line = std::mem::take(&mut self.first_line);
             self.line += 1;
-            let bytes = self.input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
+            if self.line > 1 {
+                self.input.bytes.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
+            }
+            let bytes = line.len();
             ensure!((bytes as u64) < LINE_BYTES_MAX, "the line is longer than {LINE_BYTES_MAX} bytes");
-            let line =
-                String::from_utf8(line).map_err(|_| anyhow!("the line is not UTF-8 or UTF-16 text"))?;
+            let line = self.input.checked(line)?;
             match self.encoding {
                 Encoding::Json if bytes == 0 => return Ok(None),
                 Encoding::Json if line.trim().is_empty() => {}
-                Encoding::Json => return Ok(Some(line)),
+                // Files get concatenated, with their marks.
+                Encoding::Json => return Ok(Some(unmarked(&line).to_owned())),
                 Encoding::Stored => break line,
             }
         };
         let line = line.strip_suffix('\n').context("the backup is truncated")?;
+        let line = line.strip_suffix('\r').unwrap_or(line);
         let (json, checksum) = line.rsplit_once('\t').unwrap_or_default();
         self.checksum = xxh3_64_with_seed(json.as_bytes(), self.checksum);
         ensure!(

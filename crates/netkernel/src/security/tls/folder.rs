@@ -181,7 +181,7 @@ impl Folder {
             Err(FileError::NotAFile) => return Err(self.unusable(KEY, "it is not a regular file".to_owned())),
             Err(FileError::Shared(mode)) => return Err(TlsError::Shared { path, mode }),
         };
-        pem::key(text.as_bytes()).map_err(|reason| self.unusable(KEY, reason))
+        pem::key(&text).map_err(|reason| self.unusable(KEY, reason))
     }
 
     fn unusable(&self, file: &str, reason: String) -> TlsError {
