@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use clusterluck::durable::times::{YEAR_10000, since_1970};
 use clusterluck::host;
-use clusterluck::netkernel::input::time::{YEAR_10000, since_1970};
 use clusterluck::workflow::{
     Action, Filter, Limits, QueueHandle, QueueSummary, Rate, Resume, Selection, Status, TaskSummary,
 };

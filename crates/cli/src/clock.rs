@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use clusterluck::netkernel::input::time::since_1970;
+use clusterluck::durable::times::{YEAR_10000, since_1970};
 
 /// The time of an event of this age, as `2026-01-02T03:04:05.678Z`.
 #[expect(clippy::disallowed_methods, reason = "the driver's clock: what people read has a time of day")]
@@ -12,8 +12,7 @@ pub(crate) fn time_of_day(ago: Duration) -> String {
 
 /// A time in milliseconds since 1970, in the same form. Times after the year 9999 have none.
 pub(crate) fn rfc_3339(ms: u64) -> String {
-    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms.min(253_402_300_799_000)))
-        .to_string()
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms).min(LATEST)).to_string()
 }
 
 /// Any time, in the same form.
@@ -36,8 +35,8 @@ fn shown(now: SystemTime, ago: Duration) -> String {
     humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()
 }
 
-/// The last day of the year 9999: dates have four digits there.
-const LATEST: Duration = Duration::from_secs(253_402_214_400);
+/// The end of the year 9999: dates have four digits there.
+const LATEST: Duration = YEAR_10000.saturating_sub(Duration::from_millis(1));
 
 #[cfg(test)]
 mod tests {
@@ -48,7 +47,7 @@ mod tests {
 
     #[test]
     fn a_time_is_read_as_it_is_printed() {
-        for ms in (0..253_402_300_799_000).step_by(9_876_543_211) {
+        for ms in (0..253_402_300_800_000).rev().step_by(9_876_543_211) {
             assert_eq!(typed_ms(&rfc_3339(ms)), Ok(ms));
         }
     }
@@ -73,6 +72,6 @@ mod tests {
             assert_eq!(shown(now, ago), "1970-01-01T00:00:00.000Z");
         }
         assert_eq!(shown(UNIX_EPOCH - Duration::from_secs(1), Duration::ZERO), "1970-01-01T00:00:00.000Z");
-        assert_eq!(shown(at(300_000_000_000), Duration::ZERO), "9999-12-31T00:00:00.000Z");
+        assert_eq!(shown(at(300_000_000_000), Duration::ZERO), "9999-12-31T23:59:59.999Z");
     }
 }

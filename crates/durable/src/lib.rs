@@ -69,6 +69,8 @@ mod status;
 mod store;
 mod streams;
 mod sync;
+#[doc(hidden)]
+pub mod times;
 mod transactions;
 mod turns;
 mod version;

@@ -163,10 +163,7 @@ impl fmt::Display for Schedule {
 }
 
 fn time_zone(name: &str) -> Result<TimeZone, ScheduleError> {
-    match name {
-        "UTC" => Ok(TimeZone::UTC),
-        _ => TimeZone::get(name).map_err(|_| ScheduleError::Zone { zone: name.to_owned() }),
-    }
+    crate::times::zone(name).ok_or_else(|| ScheduleError::Zone { zone: name.to_owned() })
 }
 
 fn malformed(expression: &str, reason: impl fmt::Display) -> ScheduleError {

@@ -6,7 +6,10 @@ use super::repo::{Breach, Repo};
 const LAYERS: &[(&str, &[&[&str]])] = &[
     (
         "durable",
-        &[&["build_id", "catalog", "error", "format", "schedule", "status", "sync", "version"], &["client"]],
+        &[
+            &["build_id", "catalog", "error", "format", "schedule", "status", "sync", "times", "version"],
+            &["client"],
+        ],
     ),
     (
         "workflow",

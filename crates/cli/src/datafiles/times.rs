@@ -1,11 +1,14 @@
 //! Dates and times as databases and spreadsheets write them. Unlike those of a flag, they may be before 1970, and need their zone.
 
+use std::time::Duration;
+
 use ::values::signature::TimeKind;
 use ::values::stored::Tree;
 use clap::ValueEnum;
-use jiff::Timestamp;
-use jiff::civil::{Date, DateTime, Time};
-use jiff::tz::{Offset, TimeZone};
+use clusterluck::durable::times::{self, Mistake, Order};
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, Time};
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum DateOrder {
@@ -43,8 +46,8 @@ impl Calendar {
                 Tree::Text(rfc_3339(local, self.offset(local, offset)?)?)
             }
             TimeKind::SystemTime => {
-                let instant = self.offset(local, offset)?.to_timestamp(local).or(Err(NO_SUCH_TIME))?;
-                let nanos = u128::try_from(instant.as_nanosecond()).or(Err("is before 1970"))?;
+                let offset = self.offset(local, offset)?;
+                let nanos = times::after_1970(local, offset).ok_or("is before 1970")?.as_nanos();
                 let numbers = [nanos / BILLION, nanos % BILLION].map(Tree::Unsigned);
                 Tree::Map(
                     TIME_FIELDS.iter().map(|name| Tree::Text((*name).to_owned())).zip(numbers).collect(),
@@ -73,98 +76,35 @@ impl Calendar {
         }
         let zone =
             self.zone.as_ref().ok_or("has no offset: give --time-zone, such as UTC or Europe/Berlin")?;
-        let instant = zone.to_ambiguous_timestamp(local).unambiguous();
-        Ok(zone
-            .to_offset(instant.or(Err("is skipped or repeated when the clocks change: give it its offset"))?))
+        match zone.to_ambiguous_timestamp(local).offset() {
+            AmbiguousOffset::Unambiguous { offset } => Ok(offset),
+            _ => Err("is skipped or repeated when the clocks change: give it its offset"),
+        }
     }
 
     fn parse(&self, text: &str) -> Result<(DateTime, Option<Offset>), &'static str> {
-        let Some(colon) = text.find(':') else { return Ok((self.date(text)?.into(), None)) };
-        let date = text[..colon].trim_end_matches(|letter: char| letter.is_ascii_digit());
-        let (time, offset) = time_of_day(&text[date.len()..])?;
-        let date = self.date(date.strip_suffix(['T', 't', ' ']).ok_or(NO_TIME)?)?;
-        Ok((DateTime::from_parts(date, time), offset))
-    }
-
-    fn date(&self, text: &str) -> Result<Date, &'static str> {
-        let words = Vec::from_iter(text.split(['-', '/', '.', ' ', ',']).filter(|word| !word.is_empty()));
-        let (year, month, day) = match words[..] {
-            [all] if all.len() == 8 && all.is_ascii() => (&all[..4], number(&all[4..6]), number(&all[6..])),
-            [year, month, day] if year.len() == 4 && year.parse::<u16>().is_ok() => {
-                (year, number(month).or_else(|| month_of(month)), number(day))
+        let order = self.order.map(|order| match order {
+            DateOrder::Dmy => Order::DayFirst,
+            DateOrder::Mdy => Order::MonthFirst,
+        });
+        times::parse(text, order).map_err(|mistake| match mistake {
+            Mistake::NotTime | Mistake::AmbiguousUnit => {
+                "is not a date or time such as 2026-01-31 or 2026-01-31 09:00:00+01"
             }
-            [one, other, year] => match (number(one), number(other)) {
-                (day, None) => (year, month_of(other), day),
-                (None, day) => (year, month_of(one), day),
-                (Some(one), Some(other)) => match self.order(one, other, text)? {
-                    DateOrder::Dmy => (year, Some(other), Some(one)),
-                    DateOrder::Mdy => (year, Some(one), Some(other)),
-                },
-            },
-            _ => return Err(NO_TIME),
-        };
-        let (Some(month), Some(day), Ok(full_year)) = (month, day, year.parse()) else { return Err(NO_TIME) };
-        if year.len() != 4 {
-            return Err("needs a year of four digits");
-        }
-        Date::new(full_year, month, day).or(Err(NO_SUCH_TIME))
-    }
-
-    fn order(&self, one: i8, other: i8, text: &str) -> Result<DateOrder, &'static str> {
-        match self.order {
-            Some(order) => Ok(order),
-            // No country writes the month first with points.
-            None if one > 12 || one == other || text.contains('.') => Ok(DateOrder::Dmy),
-            None if other > 12 => Ok(DateOrder::Mdy),
-            None => Err("may have the day or the month first: give --date-order dmy or mdy"),
-        }
+            Mistake::AmbiguousOrder => "may have the day or the month first: give --date-order dmy or mdy",
+            Mistake::AmbiguousZone => {
+                "has an ambiguous time zone: end it with Z, or with an offset such as +02:00"
+            }
+            Mistake::ShortYear => "needs a year of four digits",
+            Mistake::TooPrecise => "is more precise than a nanosecond",
+            Mistake::NoSuchTime | Mistake::OutOfRange => "is a date or time that does not exist",
+        })
     }
 }
 
-/// `9:05`, `09:05:00.25 PM` or `21:05:00+02`.
-fn time_of_day(text: &str) -> Result<(Time, Option<Offset>), &'static str> {
-    let is_of_clock = |letter: char| letter.is_ascii_digit() || matches!(letter, ':' | '.' | ',');
-    let (clock, rest) = text.split_at(text.find(|letter| !is_of_clock(letter)).unwrap_or(text.len()));
-    let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, "0"));
-    let (mut hour, minute, second) = match Vec::from_iter(clock.split(':').map(number))[..] {
-        [Some(hour), Some(minute)] if fraction == "0" => (hour, minute, 0),
-        [Some(hour), Some(minute), Some(second)] => (hour, minute, second),
-        _ => return Err(NO_TIME),
-    };
-    if fraction.len() > 9 {
-        return Err("is more precise than a nanosecond");
-    }
-    let nanos = format!("{fraction:0<9}").parse().or(Err(NO_TIME))?;
-    let rest = rest.trim_start().to_ascii_uppercase();
-    let zone = match [("AM", 0), ("PM", 12)].iter().find(|(half, _)| rest.starts_with(half)) {
-        Some((_, hours)) if (1..=12).contains(&hour) => {
-            hour = hour % 12 + hours;
-            rest[2..].trim_start()
-        }
-        Some(_) => return Err(NO_SUCH_TIME),
-        None => &rest,
-    };
-    Ok((Time::new(hour, minute, second, nanos).or(Err(NO_SUCH_TIME))?, offset_of(zone)?))
-}
-
-fn offset_of(zone: &str) -> Result<Option<Offset>, &'static str> {
-    let sign = match zone {
-        "" => return Ok(None),
-        "Z" | "UTC" | "GMT" => return Ok(Some(Offset::UTC)),
-        _ if zone.starts_with('+') => 1,
-        _ if zone.starts_with('-') => -1,
-        _ => return Err("has an ambiguous time zone: end it with Z, or with an offset such as +02:00"),
-    };
-    let digits = zone[1..].replace(':', "");
-    if !matches!(digits.len(), 2 | 4 | 6) || !digits.is_ascii() {
-        return Err(NO_TIME);
-    }
-    let mut seconds = 0;
-    for (at, unit) in [(0, 3_600), (2, 60), (4, 1)] {
-        let part = digits.get(at..at + 2).map_or(Some(0), number).filter(|part| *part < 60);
-        seconds += unit * i32::from(part.ok_or(NO_TIME)?);
-    }
-    Offset::from_seconds(sign * seconds).map(Some).or(Err(NO_SUCH_TIME))
+/// The value of `--time-zone`.
+pub(crate) fn zone(name: &str) -> Result<TimeZone, &'static str> {
+    times::zone(name).ok_or("expected UTC, or a zone of the IANA database such as Europe/Berlin")
 }
 
 fn rfc_3339(local: DateTime, offset: Offset) -> Result<String, &'static str> {
@@ -173,18 +113,11 @@ fn rfc_3339(local: DateTime, offset: Offset) -> Result<String, &'static str> {
         0 => Ok(format!("{local}Z")),
         seconds if seconds % 60 == 0 => Ok(format!("{local}{sign}{:02}:{:02}", minutes / 60, minutes % 60)),
         // Local mean time, which RFC 3339 cannot write.
-        _ => Ok(offset.to_timestamp(local).or(Err(NO_SUCH_TIME))?.to_string()),
+        seconds => {
+            let utc = local.checked_sub(SignedDuration::from_secs(seconds.into()));
+            Ok(format!("{}Z", utc.or(Err("is after the year 9999 in UTC"))?))
+        }
     }
-}
-
-/// One or two digits.
-fn number(digits: &str) -> Option<i8> {
-    digits.parse().ok().filter(|_| digits.len() <= 2 && digits.bytes().all(|digit| digit.is_ascii_digit()))
-}
-
-fn month_of(word: &str) -> Option<i8> {
-    let word = word.to_ascii_lowercase();
-    (1..).zip(MONTHS).find(|(_, name)| word.len() >= 3 && name.starts_with(&word)).map(|(month, _)| month)
 }
 
 /// Whether serde has written these fields for a `SystemTime`.
@@ -202,8 +135,8 @@ pub(crate) fn exported(tree: &Tree) -> Option<String> {
     let [(_, Tree::Unsigned(seconds)), (_, Tree::Unsigned(nanos @ ..BILLION))] = fields[..] else {
         return None;
     };
-    let instant = Timestamp::new(seconds.try_into().ok()?, nanos.try_into().ok()?).ok()?;
-    is_struct_of_time(fields).then(|| format!("{instant:.9}").replace('Z', "+00:00"))
+    let time = times::in_utc(Duration::new(seconds.try_into().ok()?, nanos.try_into().ok()?))?;
+    is_struct_of_time(fields).then(|| format!("{time:.9}+00:00"))
 }
 
 /// Reverses [`exported`].
@@ -215,22 +148,6 @@ pub(super) fn imported(text: &str) -> Option<Tree> {
 
 const BILLION: u128 = 1_000_000_000;
 const TIME_FIELDS: [&str; 2] = ["secs_since_epoch", "nanos_since_epoch"];
-const MONTHS: [&str; 12] = [
-    "january",
-    "february",
-    "march",
-    "april",
-    "may",
-    "june",
-    "july",
-    "august",
-    "september",
-    "october",
-    "november",
-    "december",
-];
-const NO_TIME: &str = "is not a date or time such as 2026-01-31 or 2026-01-31 09:00:00+01";
-const NO_SUCH_TIME: &str = "is a date or time that does not exist";
 
 #[cfg(test)]
 mod tests {
@@ -272,6 +189,25 @@ mod tests {
             assert_eq!(read(&calendar, text, TimeKind::Instant), "2026-07-02T21:05:00+02:00", "{text}");
         }
         assert!(read(&calendar, "2026-10-25 02:30", TimeKind::Instant).contains("clocks change"));
+    }
+
+    #[test]
+    fn every_year_of_four_digits_is_read_with_an_offset_or_a_zone() {
+        let in_zone = |zone| Calendar { order: None, zone: Some(zone) };
+        let (utc, berlin) = (zone("UTC").unwrap(), TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap());
+        for (zone, text, expected) in [
+            (&berlin, "9999-12-31 23:59:59+00", "9999-12-31T23:59:59Z"),
+            (&utc, "9999-12-31 23:59:59", "9999-12-31T23:59:59Z"),
+            (&berlin, "9999-12-31 23:59:59", "9999-12-31T23:59:59+01:00"),
+            (&utc, "0001-01-01", "0001-01-01T00:00:00Z"),
+            (&utc, "0001-01-01 00:53:28+00:53:28", "0001-01-01T00:00:00Z"),
+        ] {
+            assert_eq!(read(&in_zone(zone.clone()), text, TimeKind::Instant), expected, "{text}");
+        }
+        let last = in_zone(utc).read("9999-12-31 23:59:59.999999999", TimeKind::SystemTime).unwrap();
+        let text = exported(&last).unwrap();
+        assert_eq!(text, "9999-12-31T23:59:59.999999999+00:00");
+        assert_eq!(imported(&text), Some(last));
     }
 
     #[test]

@@ -27,7 +27,7 @@ use super::PATIENCE;
 use crate::client::{Session, without_effect};
 use crate::datafiles::KEY;
 use crate::datafiles::spill::Sorted;
-use crate::datafiles::times::DateOrder;
+use crate::datafiles::times::{DateOrder, zone};
 use crate::output::Answer;
 use crate::progress_bar::ProgressBar;
 use crate::render::text::counted;
@@ -301,10 +301,6 @@ async fn send(
 fn pair(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected two names with `=` between them")?;
     Ok((name.to_owned(), value.to_owned()))
-}
-
-fn zone(name: &str) -> Result<TimeZone, &'static str> {
-    TimeZone::get(name).or(Err("expected UTC, or a zone of the IANA database such as Europe/Berlin"))
 }
 
 /// Enough that the store works on some while the others travel.
