@@ -9,6 +9,7 @@ use std::fmt::LowerExp;
 use std::str::FromStr;
 
 use netcore::input::quote::shortened;
+use rust_decimal::Decimal;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
@@ -44,6 +45,9 @@ pub fn check(
     if lost.is_empty() {
         return Ok(());
     }
+    if let Some(token) = rounded_by_decimal(text, &lost, rewrite) {
+        return Err(token.rounding_error());
+    }
     let written = Written::new(&written, text);
     let is_ignored = |token: Token<'_>| {
         let trial = [&text[..token.at], NONSENSE, &text[token.at + token.text.len()..]].concat();
@@ -56,6 +60,41 @@ pub fn check(
         }
     }
     Ok(())
+}
+
+/// A number without quotes that a `Decimal` has read and rounded.
+///
+/// Another field may have the rounded value, so the written numbers do not show this. But a `Decimal` writes a trial value in quotes.
+fn rounded_by_decimal<'a>(
+    text: &'a str,
+    lost: &[Token<'a>],
+    rewrite: &dyn Fn(&str) -> Option<String>,
+) -> Option<Token<'a>> {
+    let values = BTreeSet::from_iter(lost.iter().map(|token| token.normalized()));
+    // Of several equal numbers, any may be the lost one.
+    let is_suspect = |token: &Token<'_>| {
+        !token.is_quoted() && values.contains(&token.normalized()) && token.overflows_decimal()
+    };
+    let suspects = Vec::from_iter(numbers(text).filter(is_suspect));
+    let reaches_decimal = |suspects: &[Token<'_>]| {
+        let mut trial = String::new();
+        let mut copied = 0;
+        for token in suspects {
+            trial.extend([&text[copied..token.at], TRIAL_NUMBER]);
+            copied = token.at + token.text.len();
+        }
+        let written = rewrite(&(trial + &text[copied..])).unwrap_or_default();
+        written.matches(&format!("\"{TRIAL_NUMBER}\"")).count()
+    };
+    if suspects.is_empty() {
+        return None;
+    }
+    let before = reaches_decimal(&[]);
+    if reaches_decimal(&suspects) <= before {
+        return None;
+    }
+    let counts = Vec::from_iter(1..suspects.len());
+    Some(suspects[counts.partition_point(|count| reaches_decimal(&suspects[..*count]) <= before)])
 }
 
 /// Checks valid JSON that is read without a type, so that each fraction becomes an `f64`. Integers are left to the caller.
@@ -176,7 +215,7 @@ impl Written {
             return true;
         }
         if lost.is_quoted() {
-            return false;
+            return lost.overflows_decimal();
         }
         if float::<f64>(lost.text).is_none() {
             let is_integer = lost.text.parse::<u64>().is_ok() || lost.text.parse::<i64>().is_ok();
@@ -262,6 +301,12 @@ impl<'a> Token<'a> {
         self.number().len() > safe as usize || self.text.contains(['e', 'E'])
     }
 
+    /// Whether a `Decimal` accepts it, and keeps only some of its digits.
+    fn overflows_decimal(self) -> bool {
+        let decimal = serde_json::from_str::<Decimal>(self.text);
+        decimal.is_ok_and(|decimal| normalized(&decimal.to_string()) != self.normalized())
+    }
+
     fn rounding_error(self) -> String {
         let remedy = if self.is_quoted() { "" } else { ", or put a decimal in quotes" };
         format!(
@@ -308,6 +353,8 @@ fn string_length(contents: &[u8]) -> Option<usize> {
 
 /// A type that reads a field either rejects this value or writes it again.
 const NONSENSE: &str = r#"[{"\u0000":true}]"#;
+/// Every type of fractions holds it.
+const TRIAL_NUMBER: &str = "0.5078125";
 /// Each reads the whole text again. Further suspects are rejected without a trial.
 const TRIALS_MAX: usize = 64;
 /// A `Decimal` has 28 places.
@@ -317,7 +364,64 @@ const PLACES_MAX: usize = 767;
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use serde::Deserialize;
+
     use super::*;
+
+    /// Its other fields can have the value of the price, before or after rounding. Some are not written again.
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Sale {
+        #[serde(skip_serializing_if = "Decimal::is_zero")]
+        price: Decimal,
+        other: Decimal,
+        weight: f64,
+        text: String,
+        set: BTreeSet<Decimal>,
+        #[serde(skip_serializing)]
+        _secret: Decimal,
+    }
+
+    /// A price as it is sent, and whether a `Decimal` holds it.
+    fn prices() -> impl Strategy<Value = (String, bool)> {
+        (0..3_u8, 0..40_usize, any::<bool>()).prop_map(|(whole, zeros, is_quoted)| {
+            let number = format!("{whole}.{}1", "0".repeat(zeros));
+            if is_quoted {
+                (format!("\"{number}\""), zeros < 28)
+            } else {
+                (number, zeros < if whole == 0 { 28 } else { 15 })
+            }
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn a_decimal_is_exact_or_rejected_whatever_the_other_fields_are(
+            (price, is_held) in prices(),
+            order in Just(Vec::from_iter(0..7_usize)).prop_shuffle(),
+            present in any::<[bool; 7]>(),
+            has_quotes in any::<bool>(),
+            text_is_rounded in any::<bool>(),
+        ) {
+            let digits = price.trim_matches('"');
+            let whole = &digits[..1];
+            let rounded = if has_quotes { format!("\"{whole}\"") } else { whole.to_owned() };
+            let fields = [
+                format!(r#""price": {price}"#),
+                format!(r#""other": {rounded}"#),
+                format!(r#""weight": {whole}"#),
+                format!(r#""text": "{}""#, if text_is_rounded { whole } else { digits }),
+                format!(r#""set": [{rounded}, {rounded}]"#),
+                format!(r#""_secret": {rounded}"#),
+                format!(r#""unknown": {rounded}"#),
+            ];
+            let given = order.into_iter().filter(|at| *at == 0 || present[*at]).map(|at| fields[at].as_str());
+            let text = format!("{{{}}}", Vec::from_iter(given).join(", "));
+            let rewrite = |text: &str| serde_json::to_string(&serde_json::from_str::<Sale>(text).ok()?).ok();
+            prop_assert_eq!(check(&text, Narrowing::Allowed, &rewrite).is_ok(), is_held, "{}", text);
+        }
+    }
 
     #[test]
     fn underscores_do_not_hide_a_rounded_decimal() {
