@@ -22,12 +22,16 @@ pub struct Method {
     pub returns_result: bool,
     /// Encodes its JSON as the server will, or says why that fails.
     pub read: fn(&str) -> Result<Bytes, String>,
+    /// The offsets of the strings in its JSON that it wants as integers, as [`values::json::quoted_integers`] finds them.
+    pub quoted_integers: fn(&str) -> Vec<usize>,
     /// `None` for a message that is written by hand.
     pub description: Option<Description>,
 }
 
 #[derive(Debug, Clone)]
 pub struct Description {
+    /// Whether the method is `pub`, without a restriction such as `pub(crate)`.
+    pub is_public: bool,
     pub docs: &'static [&'static str],
     /// `None` if an attribute of serde may change their form.
     pub arguments: Option<Vec<Argument>>,
@@ -70,6 +74,7 @@ fn described(messages: &Messages, mut descriptions: Descriptions) -> Vec<Method>
             is_call: taken.call,
             returns_result: messages.call(taken.tag, taken.version).is_some_and(|call| call.reply.is_result),
             read: taken.codec.read,
+            quoted_integers: taken.codec.quoted_integers,
             description: descriptions.0.remove(&(taken.tag, taken.version)),
         };
         newest.insert(taken.tag, method);

@@ -243,9 +243,11 @@ impl Message {
                 None => quote!(::core::option::Option::None),
             };
         let reply = self.reply.clone().unwrap_or_else(|| quote!(()));
+        let is_public = matches!(self.visibility, Visibility::Public(_));
         Some(quote! {
             #(#cfgs)*
             __methods.add::<#name>(#schema::Description {
+                is_public: #is_public,
                 docs: &[#(#docs),*],
                 arguments: #arguments,
                 value: #schema::Probe::<#reply>::NEW.sides().0.schema(),

@@ -61,8 +61,8 @@ pub(crate) fn expand(options: &TokenStream, item: TokenStream, root: Root) -> To
     let errors = errors.iter().map(Error::to_compile_error);
     quote! {
         #(#errors)*
-        // A handler need not await, need not use the state, and has to own its arguments.
-        #[allow(clippy::unused_async, clippy::unused_self, clippy::needless_pass_by_value)]
+        // A handler need not await, need not use the state, and has to own its arguments. HTTP serves a `pub` one from any module.
+        #[allow(unreachable_pub, clippy::unused_async, clippy::unused_self, clippy::needless_pass_by_value)]
         #block
         #generated
     }

@@ -47,6 +47,21 @@ pub(super) fn read(text: &str, names: Option<&[&str]>, message: &mut dyn Target)
     }
 }
 
+/// Applies `search`, which reads a message by name or by position, to each form that [`read`] accepts.
+#[cfg(feature = "schema")]
+pub(super) fn quoted_integers(
+    text: &str,
+    names: Option<&[&str]>,
+    search: fn(&str) -> Vec<usize>,
+) -> Vec<usize> {
+    let Some([name]) = names else { return search(text) };
+    let listed = || search(text);
+    let bare = || Vec::from_iter(search(&format!("[{text}]")).into_iter().filter_map(|at| at.checked_sub(1)));
+    let forms: [&dyn Fn() -> Vec<usize>; 2] =
+        if has_only_key(text, name) { [&listed, &bare] } else { [&bare, &listed] };
+    forms.into_iter().map(|form| form()).find(|found| !found.is_empty()).unwrap_or_default()
+}
+
 fn is_empty(text: &str) -> bool {
     from_str::<[IgnoredAny; 0]>(text).is_ok() || keys(text).is_some_and(|keys| keys.is_empty())
 }

@@ -23,11 +23,22 @@ pub(crate) struct Codec {
     pub(super) shape: fn() -> Option<String>,
     /// The same for a tool.
     pub(super) structure: fn() -> Structure,
+    /// The offsets of the strings that it wants as integers.
+    #[cfg(feature = "schema")]
+    pub(crate) quoted_integers: fn(&str) -> Vec<usize>,
 }
 
 impl Codec {
     pub(crate) fn of<M: Wire>() -> Self {
-        Self { read: read::<M>, shape: || Some(shape_of::<M>()), structure: Structure::of::<M> }
+        Self {
+            read: read::<M>,
+            shape: || Some(shape_of::<M>()),
+            structure: Structure::of::<M>,
+            #[cfg(feature = "schema")]
+            quoted_integers: |text| {
+                arguments::quoted_integers(text, M::ARGUMENTS, values::json::quoted_integers::<M>)
+            },
+        }
     }
 }
 
@@ -69,7 +80,12 @@ fn rewrite<M: Wire>(text: &str) -> Option<String> {
 
 /// A reply in JSON, or why it cannot be written.
 pub(crate) fn written<R: Serialize>(reply: &R) -> Result<String, JsonFailure> {
-    or_unwritable(serde_json::to_string(reply))
+    or_unwritable(values::json::to_string(reply))
+}
+
+/// A state for a person to read, who should see it even if it has a NaN.
+pub(super) fn shown<S: Serialize>(state: &S) -> Result<String, JsonFailure> {
+    or_unwritable(serde_json::to_string(state))
 }
 
 fn or_unwritable(written: serde_json::Result<String>) -> Result<String, JsonFailure> {

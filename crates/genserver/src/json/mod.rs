@@ -228,13 +228,13 @@ impl System {
         Ok(self.named(server)?.taken().into_iter().map(described).collect())
     }
 
-    /// Encodes a value as JSON. Requires the feature `json`.
+    /// Encodes a value as JSON for display, where NaN and infinity are `null`. Requires the feature `json`.
     ///
     /// # Errors
     ///
     /// [`JsonFailure::Reply`] if the value cannot be represented in JSON.
     pub fn encode_json<T: serde::Serialize>(&self, value: &T) -> Result<String, JsonFailure> {
-        written(value)
+        codec::shown(value)
     }
 
     fn named(&self, server: &str) -> Result<Arc<dyn AnyProcess>, JsonError> {

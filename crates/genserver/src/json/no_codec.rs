@@ -25,6 +25,10 @@ pub(crate) fn written<R: Serialize>(_: &R) -> Result<String, JsonFailure> {
     Err(JsonFailure::Reply { reason: format!("cannot be written: {MISSING}") })
 }
 
+pub(super) fn shown<S: Serialize>(state: &S) -> Result<String, JsonFailure> {
+    written(state)
+}
+
 pub(super) fn canonical(_: &str) -> Option<String> {
     None
 }

@@ -85,7 +85,8 @@ messages! {
 
 impl From<OrderV1> for Order {
     fn from(OrderV1(sku): OrderV1) -> Self {
-        let item = Item { sku, count: NonZeroU32::MIN, price: f64::NAN };
+        let price = if sku == "air" { f64::NAN } else { 0.5 };
+        let item = Item { sku, count: NonZeroU32::MIN, price };
         let from = IpAddr::from([127, 0, 0, 1]);
         Self {
             items: vec![item],
@@ -196,10 +197,16 @@ async fn every_value_arrives_and_comes_back_as_it_was() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_version_is_upgraded_and_what_is_no_number_is_null() {
+async fn an_older_version_is_upgraded() {
     let system = shops().await;
     let reply = call(&system, "order@1", "\"tea\"").await.unwrap();
-    assert!(reply.starts_with(r#"{"Ok":{"items":[{"sku":"tea","count":1,"price":null}]"#), "{reply}");
+    assert!(reply.starts_with(r#"{"Ok":{"items":[{"sku":"tea","count":1,"price":0.5}]"#), "{reply}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reply_with_a_nan_is_an_error_and_not_null() {
+    let error = call(&shops().await, "order@1", "\"air\"").await.unwrap_err();
+    assert!(matches!(error, JsonError::Reply { .. }) && error.to_string().contains("NaN"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

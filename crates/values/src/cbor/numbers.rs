@@ -18,6 +18,15 @@ pub(crate) enum Number {
 }
 
 impl Number {
+    #[cfg(feature = "json")]
+    pub(crate) fn is_finite(self) -> bool {
+        match self {
+            Self::Integer(_) => true,
+            Self::F32(bits) => f32::from_bits(bits).is_finite(),
+            Self::F64(bits) => f64::from_bits(bits).is_finite(),
+        }
+    }
+
     /// Another float also fits if it keeps all its decimal digits, as `0.1` in JSON does.
     pub(super) fn to_f32(self) -> Option<f32> {
         let long = self.to_f64()?;

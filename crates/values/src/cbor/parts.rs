@@ -26,7 +26,17 @@ pub(crate) struct Part {
 
 /// Visits the parts of the compact form. A compound comes after its contents.
 pub(crate) fn each<T: Serialize + ?Sized>(value: &T, visit: &mut dyn FnMut(Part)) -> Result<(), Error> {
-    let walk = &mut Walk { visit, depth: Depth::new() };
+    let walk = &mut Walk { visit, depth: Depth::new(), is_readable: false };
+    value.serialize(Walker { walk, place: 0, step: 0, kind: 0, type_name: type_name::<T>() })
+}
+
+/// Like [`each`], for the form that JSON has.
+#[cfg(feature = "json")]
+pub(crate) fn each_readable<T: Serialize + ?Sized>(
+    value: &T,
+    visit: &mut dyn FnMut(Part),
+) -> Result<(), Error> {
+    let walk = &mut Walk { visit, depth: Depth::new(), is_readable: true };
     value.serialize(Walker { walk, place: 0, step: 0, kind: 0, type_name: type_name::<T>() })
 }
 
@@ -35,6 +45,7 @@ type Name = &'static str;
 struct Walk<'v> {
     visit: &'v mut dyn FnMut(Part),
     depth: Depth,
+    is_readable: bool,
 }
 
 /// Receives one part.
@@ -252,7 +263,7 @@ impl<'a, 'v> Serializer for Walker<'a, 'v> {
     }
 
     fn is_human_readable(&self) -> bool {
-        false
+        self.walk.is_readable
     }
 }
 
