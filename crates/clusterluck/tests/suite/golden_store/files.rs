@@ -3,9 +3,10 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
 use std::{env, fs};
 
-use clusterluck::durable::{self, Settings, Store};
+use clusterluck::durable::{self, MemoryObjects, Settings, Store};
 use clusterluck::sim::{self, Simulation, World};
 use tempfile::TempDir;
 
@@ -22,13 +23,17 @@ pub(super) fn new_folder(temporary: &TempDir) -> PathBuf {
 }
 
 /// Runs a simulation, and saves the files that it returns.
-pub(super) fn write<F: Future<Output = sim::Result<Files>> + 'static>(folder: &Path, writer: fn(World) -> F) {
+pub(super) fn write<F: Future<Output = sim::Result<Files>> + 'static>(
+    folder: &Path,
+    writer: impl Fn(World) -> F + Send + Sync + 'static,
+) {
     let written = Arc::new(OnceLock::new());
     let slot = Arc::clone(&written);
     let simulation = Simulation::new(move |world| {
         let slot = Arc::clone(&slot);
+        let writing = writer(world);
         async move {
-            let files = writer(world).await?;
+            let files = writing.await?;
             slot.get_or_init(|| files);
             Ok(())
         }
@@ -80,6 +85,34 @@ pub(super) fn restore_backup(golden: &Path, shards: u16) -> sim::Result {
     Ok(())
 }
 
+pub(super) fn copy_archive(objects: &MemoryObjects) -> Files {
+    let objects = objects.with(|objects| objects.clone());
+    objects.into_iter().map(|(name, bytes)| (format!("{ARCHIVE}/{name}"), bytes.to_vec())).collect()
+}
+
+pub(super) async fn restore_archive(golden: &Path, time: Option<SystemTime>) -> sim::Result {
+    let objects = MemoryObjects::default();
+    upload(&golden.join(ARCHIVE), "", &objects)?;
+    let history = objects.archive().history().await?;
+    let node = "n1".parse()?;
+    history.restore(time, (Path::new("/data"), &node), &Settings::default(), drop).await?;
+    Ok(())
+}
+
+fn upload(folder: &Path, prefix: &str, objects: &MemoryObjects) -> sim::Result {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = format!("{prefix}{}", entry.file_name().display());
+        if entry.file_type()?.is_dir() {
+            upload(&entry.path(), &format!("{name}/"), objects)?;
+        } else {
+            let bytes = fs::read(entry.path())?;
+            objects.with(|objects| objects.insert(name, bytes.into()));
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn install_folder(golden: &Path) -> sim::Result {
     storage::create_dir_all(Path::new(STORE_FOLDER))?;
     for entry in fs::read_dir(golden)? {
@@ -96,5 +129,6 @@ fn is_of_store(name: &str) -> bool {
     ["journal.redb", "journal.wal", "state.redb"].contains(&name) || name.ends_with(".sorted")
 }
 
+const ARCHIVE: &str = "archive";
 const BACKUP: &str = "durable.backup";
 const STORE_FOLDER: &str = "/data/durable";

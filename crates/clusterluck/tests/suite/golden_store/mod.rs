@@ -1,9 +1,10 @@
 //! Stores with collections, an index, a stream, cursors, prepared transactions and runs in every status open whole.
 //!
-//! [`writer`] wrote `golden/0.1.3`, `golden/0.1.4` and `golden/0.1.5`, built against the commits d0380813, d9d7be69 and e793f694.
+//! [`writer`] wrote `golden/0.1.3` to `golden/0.1.6`, built against the commits d0380813, d9d7be69, e793f694 and 6b04c2fe.
 //! `GOLDEN_FOLDER=<new folder>` keeps the files of today's build.
 
 mod app;
+mod feeds;
 mod files;
 mod program;
 #[cfg(feature = "worker")]
@@ -51,6 +52,16 @@ fn a_folder_of_0_1_5_opens_whole() {
 #[test]
 fn a_backup_of_0_1_5_restores_whole() {
     check(golden("0.1.5"), Source::Backup);
+}
+
+#[test]
+fn a_folder_of_0_1_6_opens_whole() {
+    check(golden("0.1.6"), Source::Folder);
+}
+
+#[test]
+fn a_backup_of_0_1_6_restores_whole() {
+    check(golden("0.1.6"), Source::Backup);
 }
 
 #[tier::slow]

@@ -1,6 +1,7 @@
 //! What version 4 of the store has added opens whole: tasks, views, the facts for a resume, and the signatures of stored messages.
 //!
-//! [`write`] wrote `golden/0.1.5/tasks`, built against commit e793f694. The program stands for a released one, so it may only gain kinds.
+//! [`write`] wrote `golden/0.1.5/tasks` and `golden/0.1.6/tasks`, built against the commits e793f694 and 6b04c2fe.
+//! The program stands for a released one, so it may only gain kinds.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,11 @@ use super::files::{self, Files, golden};
 #[test]
 fn a_folder_and_a_backup_of_0_1_5_open_whole() {
     check(&golden("0.1.5/tasks"));
+}
+
+#[test]
+fn a_folder_and_a_backup_of_0_1_6_open_whole() {
+    check(&golden("0.1.6/tasks"));
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! An app's store opens whole from its folder, its backup and its archive.
 //!
 //! It has split twice, and has a queue, schedules, strict runs with nested scopes, and a resumed run.
-//! [`writer`] wrote `golden/0.1.4/app` and `golden/0.1.5/app`, built against the commits d9d7be69 and e793f694.
+//! [`writer`] wrote `golden/0.1.4/app` to `golden/0.1.6/app`, built against the commits d9d7be69, e793f694 and 6b04c2fe.
+//! Built against the last, it also wrote `golden/0.1.6/restored` and `golden/0.1.6/moving`. Those are the folders of version 5 that have
+//! rows in `state.redb`.
 
 mod program;
 mod writer;
@@ -13,7 +15,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use clusterluck::app::prelude::*;
-use clusterluck::durable::{MemoryObjects, Settings};
 use clusterluck::sim::{self, SECOND, Simulation, World};
 use tokio::time::sleep;
 
@@ -44,6 +45,23 @@ fn a_folder_a_backup_and_an_archive_of_0_1_5_open_whole() {
     }
 }
 
+#[test]
+fn a_folder_a_backup_and_an_archive_of_0_1_6_open_whole() {
+    for source in [Source::Folder, Source::Backup, Source::Archive, Source::ArchiveBeforeSplits] {
+        check(golden("0.1.6/app"), source);
+    }
+}
+
+#[test]
+fn a_folder_that_0_1_6_has_restored_opens_whole() {
+    check(golden("0.1.6/restored"), Source::RestoredFolder);
+}
+
+#[test]
+fn a_folder_that_0_1_6_was_moving_to_sorted_files_opens_whole() {
+    check(golden("0.1.6/moving"), Source::MovingFolder);
+}
+
 #[tier::slow]
 #[test]
 fn the_files_of_this_build_open_whole() {
@@ -53,11 +71,21 @@ fn the_files_of_this_build_open_whole() {
     for source in [Source::Folder, Source::Backup, Source::Archive, Source::ArchiveBeforeSplits] {
         check(folder.clone(), source);
     }
+    let restored = folder.with_file_name("restored");
+    files::write(&restored, move |world| writer::restore(world, folder.clone()));
+    check(restored.clone(), Source::RestoredFolder);
+    let moving = restored.with_file_name("moving");
+    files::write(&moving, |world| writer::interrupt_move(world, golden("0.1.5/app")));
+    check(moving, Source::MovingFolder);
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Source {
     Folder,
+    /// No node has opened it since the restore of a backup.
+    RestoredFolder,
+    /// Its guests have visited a third time.
+    MovingFolder,
     Backup,
     Archive,
     ArchiveBeforeSplits,
@@ -81,6 +109,9 @@ async fn open_and_finish(world: World, golden: PathBuf, source: Source) -> sim::
             Ok(app.start(builder).await?)
         }
     };
+    if [Source::RestoredFolder, Source::MovingFolder].contains(&source) {
+        world.must_reach(ROWS_HAVE_MOVED);
+    }
     let nodes = world.start(1, service).await?;
     // What a migration has written must survive a power loss.
     world.run_for(90 * SECOND).await;
@@ -91,10 +122,10 @@ async fn open_and_finish(world: World, golden: PathBuf, source: Source) -> sim::
         if source == Source::ArchiveBeforeSplits {
             return check_guests(&node, 0).await;
         }
-        if source != Source::Backup {
+        if ![Source::Backup, Source::RestoredFolder].contains(&source) {
             assert_eq!(node.store().status().unwrap().shards.len(), 3);
         }
-        check_guests(&node, 1).await?;
+        check_guests(&node, if source == Source::MovingFolder { 2 } else { 1 }).await?;
         finish_runs(&node).await?;
         check_requests(&agency, &earlier_requests);
         Ok(())
@@ -104,7 +135,9 @@ async fn open_and_finish(world: World, golden: PathBuf, source: Source) -> sim::
 
 async fn install(golden: &Path, source: Source) -> sim::Result {
     let time = match source {
-        Source::Folder => return files::install_folder(golden),
+        Source::Folder | Source::RestoredFolder | Source::MovingFolder => {
+            return files::install_folder(golden);
+        }
         Source::Backup => return files::restore_backup(golden, 1),
         Source::Archive => None,
         Source::ArchiveBeforeSplits => {
@@ -112,36 +145,18 @@ async fn install(golden: &Path, source: Source) -> sim::Result {
             Some(SystemTime::UNIX_EPOCH + Duration::from_millis(time_ms))
         }
     };
-    let objects = MemoryObjects::default();
-    upload(&golden.join("archive"), "", &objects)?;
-    let history = objects.archive().history().await?;
-    let node = "n1".parse()?;
-    history.restore(time, (Path::new("/data"), &node), &Settings::default(), drop).await?;
-    Ok(())
-}
-
-fn upload(folder: &Path, prefix: &str, objects: &MemoryObjects) -> sim::Result {
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        let name = format!("{prefix}{}", entry.file_name().display());
-        if entry.file_type()?.is_dir() {
-            upload(&entry.path(), &format!("{name}/"), objects)?;
-        } else {
-            let bytes = fs::read(entry.path())?;
-            objects.with(|objects| objects.insert(name, bytes.into()));
-        }
-    }
-    Ok(())
+    files::restore_archive(golden, time).await
 }
 
 async fn check_guests(node: &Node, last_visit: u8) -> sim::Result {
     let servers = node.get(GUESTS);
-    for ((key, first), (_, last)) in guests(0).zip(guests(last_visit)) {
+    for (number, (key, first)) in guests(0).enumerate() {
+        let address = |visit| guests(visit).nth(number).unwrap().1;
         // The receipt answers, so this changes nothing.
         assert_eq!(servers.key(key.clone()).visit(first).idempotency_key(first.to_string()).await?, 0);
-        assert_eq!(servers.key(key.clone()).last().await?, Some(last));
+        assert_eq!(servers.key(key.clone()).last().await?, Some(address(last_visit)));
         let visits = servers.rows::<u64, IpAddr>(key, "visits").take(9).await?;
-        assert_eq!(visits, [(0, first), (1, last)][..=last_visit.into()]);
+        assert_eq!(visits, Vec::from_iter((0..=last_visit).map(|visit| (visit.into(), address(visit)))));
     }
     Ok(())
 }
@@ -184,3 +199,5 @@ fn check_requests(agency: &Agency, earlier: &str) {
         assert!(!is_used, "`{step}` of `{run}` has an idempotency key that was used before");
     }
 }
+
+const ROWS_HAVE_MOVED: &str = "rows have moved from state.redb to a sorted file";
