@@ -21,7 +21,7 @@ export async function serve({ url, headers, slots }, work) {
     let patience = 7000;
     for (let failures = 0; ; failures++) {
       try {
-        const response = await fetch(`${url}/${path}`, { ...request, signal: AbortSignal.timeout(patience) });
+        const response = await fetch(`${url}/${path}?int64=number`, { ...request, signal: AbortSignal.timeout(patience) });
         const text = await response.text();
         if (response.ok) return text && parse(text);
         throw Object.assign(new Error(`status ${response.status}: ${text}`), { status: response.status, permanent: true });
@@ -114,7 +114,7 @@ class Progress {
   }
 }
 
-// JSON has no limit for integers. These two pass a long one through a string that no value contains.
+// The worker asks for all integers as numbers, so that it can tell them from strings. These two pass a long one through a string that no value contains.
 const BIG = randomUUID();
 
 function parse(text) {

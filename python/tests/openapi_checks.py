@@ -81,12 +81,13 @@ def test_a_generated_client_works(api: str, tmp_path: Path) -> None:
     subprocess.run([TOOLS / "python", "-c", PROGRAM, api], cwd=tmp_path, check=True)
 
 
-def test_a_generated_go_client_compiles_and_reads_a_run(api: str, tmp_path: Path) -> None:
-    generate = f"generate -g go -i {api}/openapi.json?keys=query -o src/example.test/our/video".split()
+@pytest.mark.parametrize(("query", "setter"), [("", ""), ("&int64=number", '.Int64_("number")')])
+def test_a_generated_go_client_compiles_and_reads_a_run(api: str, tmp_path: Path, query: str, setter: str) -> None:
+    generate = f"generate -g go -i {api}/openapi.json?keys=query{query} -o src/example.test/our/video".split()
     # With this option the client needs only the standard library.
     generate += ["--additional-properties", "useOneOfDiscriminatorLookup=true"]
     subprocess.run([TOOLS / "openapi-generator-cli", *generate], cwd=tmp_path, check=True)
-    (tmp_path / "main.go").write_text(GO_PROGRAM)
+    (tmp_path / "main.go").write_text(GO_PROGRAM.replace(".Execute()", f"{setter}.Execute()"))
     # Without modules, Go downloads nothing.
     env = os.environ | {"GO111MODULE": "off", "GOPATH": str(tmp_path), "CGO_ENABLED": "0"}
     printed = subprocess.check_output(["go", "run", "main.go", api], cwd=tmp_path, env=env, text=True)
@@ -98,7 +99,7 @@ def test_the_guides_typescript_compiles_and_runs(api: str, tmp_path: Path) -> No
     program = program.replace('"http://localhost:8000/api"', f'"{api}", headers: {{ Authorization: "Bearer acme" }}')
     (tmp_path / "node_modules").symlink_to(MODULES)
     (tmp_path / "package.json").write_text('{"type": "module"}')
-    generate = [f"{MODULES}/.bin/openapi-typescript", f"{api}/openapi.json?keys=query&int64=string", "-o", "api.d.ts"]
+    generate = [f"{MODULES}/.bin/openapi-typescript", f"{api}/openapi.json?keys=query", "-o", "api.d.ts"]
     subprocess.run(generate, cwd=tmp_path, check=True)
 
     def errors(source: str) -> str:

@@ -7,7 +7,7 @@
 //! # #[derive(Default, Serialize, Deserialize, Wire)]
 //! # struct Counter;
 //! # #[clusterluck::server]
-//! # impl Counter {}
+//! # impl Counter { pub async fn ping(&self) {} }
 //! const COUNTERS: Server<Counter> = Server::named("counters");
 //!
 //! #[tokio::main]

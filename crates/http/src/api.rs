@@ -96,7 +96,7 @@ impl Api {
             timeout: TIMEOUT,
             streams_max: STREAMS_MAX,
             wait_max: WAIT_MAX,
-            int64: Int64::Number,
+            int64: Int64::Safe,
             schemes: Vec::new(),
             has_ready: false,
             mistake: None,
@@ -129,9 +129,9 @@ impl Api {
         self
     }
 
-    /// Writes integers of 64 bits or more as strings, because JavaScript rounds numbers above 2^53. `openapi.json` describes them so.
+    /// Writes all integers of 64 bits or more as strings, and `openapi.json` describes them so. By default only those are strings that JavaScript would round.
     ///
-    /// A request overrides this with `?int64=string` or `?int64=number`. Its body may have either form.
+    /// A request overrides this with `?int64=safe` or `?int64=number`. Its body may have either form.
     pub fn int64_as_strings(mut self) -> Self {
         self.int64 = Int64::String;
         self

@@ -23,7 +23,7 @@ use crate::int64::{self, Int64};
 use crate::problem::{Cause, Executed, Problem};
 use crate::request::{Bodies, Request};
 use crate::serving::Draining;
-use crate::{connections, idempotency, lists, openapi};
+use crate::{connections, idempotency, lists, openapi, query};
 
 pub(crate) struct Dispatcher {
     api: Api,
@@ -65,6 +65,7 @@ impl Dispatcher {
         }
         let target = Target { action: endpoint.action, kind: path.kind(), key: &key, name: endpoint.name() };
         (self.authorize)(&head, &target).check(target.action)?;
+        endpoint.check_parameters(&head.uri)?;
         let (body, _counted) = match endpoint.takes_report {
             true => Box::pin(self.bodies.read_report(&mut head, body)).await?,
             false => self.bodies.read(&head, body).await?,
@@ -89,10 +90,10 @@ impl Dispatcher {
             }
             None => (endpoint.serve)(request).await,
         };
-        if int64 == Int64::Number || endpoint.action == Action::Describe {
+        if endpoint.action == Action::Describe {
             return answer;
         }
-        Box::pin(int64::quote_response(answer.into_response(), &endpoint.shapes)).await
+        int64::quote_response(answer.into_response(), int64, &endpoint.shapes).await
     }
 }
 
@@ -113,6 +114,7 @@ async fn respond(State(dispatcher): State<Arc<Dispatcher>>, request: axum::extra
 
 /// One shard is enough. Otherwise the loss of one would take every gateway out of its load balancer.
 async fn ready(State(store): State<Caller>, head: Parts) -> Answer {
+    query::check_known(&head.uri, &[])?;
     if head.extensions.get().is_some_and(|Draining(draining)| draining.is_cancelled()) {
         return Err(Problem::new(Cause::Unavailable, "the server is stopping"));
     }

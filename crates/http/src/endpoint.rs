@@ -10,7 +10,7 @@ use netkernel::BoxFuture;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::api::Action;
-use crate::int64::Shapes;
+use crate::int64::{Int64, Shapes};
 use crate::openapi::Operation;
 use crate::problem::{Cause, Problem};
 use crate::query::{self, decode};
@@ -29,6 +29,8 @@ pub(crate) struct Endpoint {
     pub(crate) describe: Box<Describe>,
     /// From the OpenAPI document, once all endpoints are listed.
     pub(crate) shapes: Arc<Shapes>,
+    /// The parameters that the document gives it in the query.
+    pub(crate) parameters: Vec<String>,
     pub(crate) serve: Box<dyn Fn(Request) -> BoxFuture<'static, Answer> + Send + Sync>,
 }
 
@@ -55,8 +57,22 @@ impl Endpoint {
             takes_report: false,
             describe: Box::new(describe),
             shapes: Arc::default(),
+            parameters: Vec::new(),
             serve: Box::new(move |request| Box::pin(serve(request))),
         }
+    }
+
+    pub(crate) fn check_parameters(&self, uri: &Uri) -> Result<(), Problem> {
+        if uri.query().is_none() {
+            return Ok(());
+        }
+        let mut known = Vec::from_iter(self.parameters.iter().map(String::as_str));
+        let key = uri.path().split('/').nth(KEY_AT + 1).filter(|_| self.path.has_key());
+        if key.map(decode).transpose()?.as_deref() == Some(KEY_IN_QUERY) {
+            known.push(KEY);
+        }
+        known.push(Int64::PARAMETER);
+        query::check_known(uri, &known)
     }
 
     /// As [`Target::name`](crate::Target::name).
@@ -82,7 +98,12 @@ impl Path {
         }
         let mut key = path.0.remove(KEY_AT);
         if key == KEY_IN_QUERY {
-            key = query::one(uri, "key")?.unwrap_or(key);
+            key = query::one(uri, KEY)?.ok_or_else(|| {
+                Problem::new(
+                    Cause::InvalidRequest,
+                    "`-` in the path stands for the parameter `key`, which is missing",
+                )
+            })?;
         }
         if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
             return Err(Problem::new(Cause::InvalidRequest, format!("a key has 1 to {KEY_BYTES_MAX} bytes")));
@@ -117,7 +138,8 @@ impl fmt::Display for Path {
 }
 
 const KEY_AT: usize = 2;
-/// In place of a key, it refers to the parameter `key`. Without that parameter it is a key like any other.
+pub(crate) const KEY: &str = "key";
+/// In place of a key, it refers to the parameter [`KEY`].
 pub(crate) const KEY_IN_QUERY: &str = "-";
 /// That of the store, also for idempotency keys.
 pub(crate) const KEY_BYTES_MAX: usize = 255;

@@ -1,5 +1,6 @@
 //! Server-sent events. A stream reads its source only while its client reads, so it buffers nothing.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,10 +68,15 @@ impl Item {
     }
 
     fn into_event(self, int64: Int64, shapes: &Shapes) -> Event {
-        match (self, int64) {
-            (Self::Entry(json), Int64::Number) => Event::default().data(json),
-            (Self::Entry(json), Int64::String) => Event::default().data(int64::quote_event(&json, shapes)),
-            (Self::Notice(name, data), _) => Event::default().event(name).data(data.to_string()),
+        match self {
+            Self::Entry(json) => {
+                Event::default().data(int64::in_form(json, int64, |json| shapes.in_event(json)))
+            }
+            Self::Notice(name, data) => {
+                Event::default()
+                    .event(name)
+                    .data(int64::in_form(data.to_string(), int64, |_| BTreeSet::new()))
+            }
         }
     }
 }

@@ -14,7 +14,7 @@
 //! #[server]
 //! impl Counter {
 //!     /// `curl --json '{"n": 2}' localhost:8000/api/servers/counters/ada/add`
-//!     async fn add(&mut self, n: u8) -> u64 {
+//!     pub async fn add(&mut self, n: u8) -> u64 {
 //!         self.0 += u64::from(n);
 //!         self.0
 //!     }

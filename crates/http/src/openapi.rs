@@ -10,7 +10,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 use crate::api::{Action, Api};
-use crate::endpoint::{Answer, Endpoint, KEY_BYTES_MAX, KEY_IN_QUERY};
+use crate::endpoint::{Answer, Endpoint, KEY, KEY_BYTES_MAX, KEY_IN_QUERY};
 use crate::int64::{Int64, Shapes, formats};
 use crate::problem::{self, Cause, Problem};
 use crate::query;
@@ -31,17 +31,21 @@ struct Schemas {
     outputs: SchemaGenerator,
 }
 
-/// Lists `openapi.json`, and gives each other endpoint its schemas.
+/// Lists `openapi.json`, and gives each other endpoint its schemas and parameters.
 pub(crate) fn add_document(api: &mut Api) {
     let document = Arc::new(document(api));
     for endpoint in api.endpoints.values_mut().flatten() {
         let operation =
             &document["paths"][endpoint.path.to_string()][endpoint.method.as_str().to_lowercase()];
         endpoint.shapes = Arc::new(Shapes { document: Arc::clone(&document), operation: operation.clone() });
+        let in_query =
+            operation["parameters"].as_array().into_iter().flatten().filter(|one| one["in"] == "query");
+        endpoint.parameters = in_query.filter_map(|one| one["name"].as_str()).map(str::to_owned).collect();
     }
     let int64 = api.int64;
     let serve = move |request| std::future::ready(serve(Value::clone(&document), int64, &request));
-    api.add(Endpoint::new(Action::Describe, &["openapi.json"], |_| (), serve));
+    let endpoint = Endpoint::new(Action::Describe, &["openapi.json"], |_| (), serve);
+    api.add(Endpoint { parameters: vec![KEYS.to_owned()], ..endpoint });
 }
 
 /// Describes keys and integers in the forms that the request asks for.
@@ -49,7 +53,7 @@ fn serve(mut document: Value, default: Int64, request: &Request) -> Answer {
     let uri = request.head.extensions.get().map_or(&request.head.uri, |OriginalUri(uri)| uri);
     let base = uri.path().rsplit_once('/').map(|(base, _)| base).filter(|base| !base.is_empty());
     document["servers"] = json!([{"url": base.unwrap_or("/")}]);
-    match query::one(&request.head.uri, "keys")?.as_deref() {
+    match query::one(&request.head.uri, KEYS)?.as_deref() {
         None | Some("path") => {}
         Some("query") => move_keys_to_query(&mut document),
         Some(_) => return Err(Problem::new(Cause::InvalidRequest, "`keys` is `path` or `query`")),
@@ -68,6 +72,7 @@ fn serve(mut document: Value, default: Int64, request: &Request) -> Answer {
 fn move_keys_to_query(document: &mut Value) {
     for key in parameter_lists(document).flatten().filter(|parameter| parameter["in"] == "path") {
         key["in"] = "query".into();
+        key["schema"] = key_schema();
     }
     if let Value::Object(paths) = document["paths"].take() {
         document["paths"] =
@@ -129,7 +134,9 @@ fn describe(endpoint: &Endpoint, schemas: &mut Schemas, ids: &mut BTreeSet<Strin
     let mut operation =
         Operation { schemas, name: String::new(), parameters: Vec::new(), json: json!({"tags": [kind]}) };
     if endpoint.path.has_key() {
-        operation.parameter("path", "key", &key_schema());
+        let mut key = key_schema();
+        key["not"] = json!({"const": KEY_IN_QUERY});
+        operation.parameter("path", KEY, &key);
     }
     (endpoint.describe)(&mut operation);
     let problem = operation.output(schema::<Problem>());
@@ -254,5 +261,6 @@ fn as_object(mut schema: schemars::Schema) -> Value {
     schema.into()
 }
 
+const KEYS: &str = "keys";
 /// No name of a Rust type has a dot.
 const INPUT_PREFIX: &str = "Input.";

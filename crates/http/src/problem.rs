@@ -209,7 +209,7 @@ pub(crate) fn json(text: String) -> Response {
 }
 
 pub(crate) fn to_json(value: &impl Serialize) -> Result<String, Problem> {
-    serde_json::to_string(value).map_err(|error| Problem::internal(Executed::Yes).logging(&error))
+    values::json::to_string(value).map_err(|error| Problem::internal(Executed::Yes).logging(&error))
 }
 
 pub(crate) const MEDIA_TYPE: &str = "application/problem+json";

@@ -1,17 +1,26 @@
-//! The parameters that decide what a request addresses. axum would replace bytes that are not UTF-8, and so address another key.
+//! The parameters of a request. axum would replace bytes that are not UTF-8, and so address another key.
 
 use axum::http::Uri;
+use netkernel::input::quote::shortened;
 use percent_encoding::percent_decode_str;
 
 use crate::problem::{Cause, Problem};
 
-/// The values of a parameter, in order. Other parameters may be meant for middleware, and are not checked.
+/// Rejects any other parameter. A misspelt filter would otherwise select everything.
+pub(crate) fn check_known(uri: &Uri, known: &[&str]) -> Result<(), Problem> {
+    let Some((name, _)) = pairs(uri).find(|(given, _)| !known.iter().any(|name| is_named(given, name)))
+    else {
+        return Ok(());
+    };
+    let known = if known.is_empty() { "none".to_owned() } else { format!("`{}`", known.join("`, `")) };
+    let detail = format!("unknown parameter `{}`: this request takes {known}", shortened(name));
+    Err(Problem::new(Cause::InvalidRequest, detail))
+}
+
+/// The values of a parameter, in order.
 pub(crate) fn all(uri: &Uri, name: &str) -> Result<Vec<String>, Problem> {
-    let Some(query) = uri.query() else { return Ok(Vec::new()) };
-    query
-        .split('&')
-        .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-        .filter(|(given, _)| percent_decode_str(given).eq(name.bytes()))
+    pairs(uri)
+        .filter(|(given, _)| is_named(given, name))
         .map(|(_, value)| decode(&value.replace('+', " ")))
         .collect()
 }
@@ -31,4 +40,14 @@ pub(crate) fn decode(text: &str) -> Result<String, Problem> {
         Ok(decoded) if text.split('%').skip(1).all(is_escape) => Ok(decoded.into_owned()),
         _ => Err(Problem::new(Cause::InvalidRequest, "the URL is not percent-encoded UTF-8")),
     }
+}
+
+/// The names and values, still encoded.
+fn pairs(uri: &Uri) -> impl Iterator<Item = (&str, &str)> {
+    let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+    pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+}
+
+fn is_named(given: &str, name: &str) -> bool {
+    percent_decode_str(given).eq(name.bytes())
 }

@@ -14,7 +14,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use crate::connections::Spare;
-use crate::int64::{self, Int64, Shapes};
+use crate::int64::{self, Int64, Search, Shapes};
 use crate::problem::{Cause, Problem};
 use crate::serving::Draining;
 
@@ -46,11 +46,14 @@ impl Request {
     }
 
     /// Reads the body as its type, which may get its 64-bit integers as strings. `read` must have no effect.
-    pub(crate) fn read<T>(&self, read: &dyn Fn(&str) -> Result<T, Problem>) -> Result<T, Problem> {
-        int64::read(&self.body, &self.shapes, read)
+    pub(crate) fn read<T>(
+        &self,
+        search: Search,
+        read: &dyn Fn(&str) -> Result<T, Problem>,
+    ) -> Result<T, Problem> {
+        int64::read(&self.body, &self.shapes, search, read)
     }
 
-    /// Further parameters may be meant for middleware.
     pub(crate) fn query<T: DeserializeOwned>(&self) -> Result<T, Problem> {
         match Query::try_from_uri(&self.head.uri) {
             Ok(Query(query)) => Ok(query),

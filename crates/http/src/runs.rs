@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use values::json::exact::{self, Narrowing};
-use values::json::unknown_field;
+use values::json::{check_finite, quoted_integers, unknown_field};
 use workflow::names::{Flow, Signal, View};
 use workflow::{Command, Error, Payload, Progress, Run, Status, Updates, Workflows};
 
@@ -108,7 +108,7 @@ impl Api {
             operation.returns_nothing("202", "The signal is stored.");
         };
         let serve = move |run: AnyRun, request: Request| async move {
-            let value = request.read(&exact_value::<T>)?;
+            let value = request.read(quoted_integers::<T>, &exact_value::<T>)?;
             configured(run.send(Signal::named(name), &value), &request).await?;
             Ok(StatusCode::ACCEPTED.into_response())
         };
@@ -157,7 +157,7 @@ fn configured<T>(command: Command<T>, request: &Request) -> Command<T> {
 }
 
 async fn start<I: Serialize + DeserializeOwned>(run: AnyRun, request: Request) -> Answer {
-    let input = request.read(&exact_value::<I>)?;
+    let input = request.read(quoted_integers::<I>, &exact_value::<I>)?;
     let is_new = configured(run.start(&input), &request).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT }.into_response())
 }
@@ -286,9 +286,10 @@ impl Source for RunEvents {
         let Some(updates) = &mut self.0 else { return Ok(None) };
         let number = updates.position();
         Ok(Some(match updates.next().await {
-            Ok(Some((_, Progress::Value(step, value)))) => {
-                Item::Entry(format!(r#"{{"step":{},"value":{value}}}"#, json!(step)))
-            }
+            Ok(Some((_, Progress::Value(step, value)))) => match check_finite(&value) {
+                Ok(()) => Item::Entry(format!(r#"{{"step":{},"value":{value}}}"#, json!(step))),
+                Err(error) => Item::unreadable(number, &error),
+            },
             Ok(Some((_, Progress::Restarted(step)))) => Item::Notice("step-restarted", json!({"step": step})),
             Ok(Some((_, Progress::Ended(step)))) => Item::Notice("step-ended", json!({"step": step})),
             Ok(None) => {

@@ -22,17 +22,21 @@ use crate::request::Request;
 use crate::schemas::{Described, schema};
 
 impl Api {
-    /// Lists all calls of a server as `POST /servers/{kind}/{key}/{method}`. Casts are omitted, because most are reminders.
+    /// Lists the `pub` calls of a server as `POST /servers/{kind}/{key}/{method}`, and logs the methods that it omits.
+    ///
+    /// `pub(crate)` is not enough. Casts are omitted, because most are reminders. A call that [`routes`](GenServer::routes) lists by hand counts as `pub`.
+    /// If no call is left, [`router`](crate::Authorized::router) fails.
     ///
     /// An argument or a reply is described by its `JsonSchema`, or as any JSON if it has none.
     pub fn server<S: GenServer + Wire>(mut self, server: Server<S>) -> Self {
-        for method in self.methods_of::<S>().into_iter().filter(|method| method.is_call) {
+        let methods = self.methods_of::<S>();
+        for method in self.public_calls(server.name(), methods) {
             self.add_method(server, method);
         }
         self
     }
 
-    /// Like [`server`](Self::server), for only these calls or casts: `.methods(TENANTS, ["show"])`.
+    /// Lists these calls or casts, whether or not they are `pub`: `.methods(TENANTS, ["show"])`.
     pub fn methods<'a, S: GenServer + Wire>(
         mut self,
         server: Server<S>,
@@ -75,6 +79,27 @@ impl Api {
         })
     }
 
+    fn public_calls(&mut self, kind: &str, methods: Vec<Method>) -> Vec<Method> {
+        let is_public =
+            |method: &Method| method.description.as_ref().is_none_or(|description| description.is_public);
+        let (served, omitted): (Vec<_>, Vec<_>) =
+            methods.into_iter().partition(|method| method.is_call && is_public(method));
+        let omitted = Vec::from_iter(omitted.iter().map(|method| method.tag)).join(", ");
+        if served.is_empty() {
+            let others = if omitted.is_empty() { "none" } else { &omitted };
+            self.reject(format!(
+                "the server `{kind}` has no `pub` call: write `pub` before each method to serve, or name it in `methods` (its methods: {others})"
+            ));
+        } else if !omitted.is_empty() {
+            tracing::info!(
+                kind,
+                methods = omitted,
+                "`Api::server` omits the methods that are casts or not `pub`"
+            );
+        }
+        served
+    }
+
     fn add_method<S: GenServer + Wire>(&mut self, server: Server<S>, method: Method) {
         let servers = self.store.get(server);
         let shared = Arc::new(method.clone());
@@ -104,7 +129,7 @@ async fn call<S>(servers: Durable<S>, method: Arc<Method>, request: Request) -> 
 }
 
 fn read_arguments(method: &Method, request: &Request) -> Result<String, Problem> {
-    request.read(&|body| {
+    request.read(method.quoted_integers, &|body| {
         let text = [body, JsonRequest::STRICT].concat();
         // Outside the scope of a system no address can be read, so an argument cannot point at another tenant's key.
         (method.read)(&text).map_err(Problem::invalid_value)?;
@@ -187,7 +212,7 @@ async fn follow<T: Serialize + DeserializeOwned + 'static>(
 impl<T: Serialize + DeserializeOwned + 'static> Source for Follower<T> {
     async fn next(&mut self) -> Result<Option<Item>, Problem> {
         let number = self.position();
-        Ok(Some(match Follower::next(self).await.map(|(_, entry)| serde_json::to_string(&entry)) {
+        Ok(Some(match Follower::next(self).await.map(|(_, entry)| values::json::to_string(&entry)) {
             Ok(Ok(json)) => Item::Entry(json),
             Ok(Err(error)) => Item::unreadable(number, &error),
             Err(durable::Error::Gap { first }) => Item::gap(first),

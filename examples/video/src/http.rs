@@ -29,7 +29,7 @@ pub(crate) fn routes(node: &Node, tokens: Tokens) -> Result<Router, ListError> {
         .http()
         .title("Video", "1")
         .methods(TENANTS, ["show", "set_quota"])
-        .server(PROJECTS)
+        .methods(PROJECTS, ["comment"])
         .follow(COMMENTS)
         .workflow(UPLOADS)
         .view(OVERVIEW)

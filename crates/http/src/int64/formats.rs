@@ -2,24 +2,21 @@
 //!
 //! The routes' own times and counts are described without a format. They are below 2^53, and so are always numbers.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::Int64;
 
-/// Gives each integer a format of OpenAPI. Generators of clients take 32 bits for any other, such as `uint64`.
+/// Describes each integer in this form, with a format of OpenAPI. Generators of clients take 32 bits for any other, such as `uint64`.
 pub(crate) fn apply(json: &mut Value, int64: Int64) {
-    if int64 == Int64::String && is_wide(json) {
-        describe_as_string(json);
-    } else if has_type(json, "integer") {
-        match json["format"].as_str() {
-            Some("int8" | "int16" | "uint8" | "uint16") => json["format"] = "int32".into(),
-            None | Some("uint32" | "int" | "uint" | "uint64") => json["format"] = "int64".into(),
-            Some(_) => {}
-        }
-    }
     match json {
         Value::Array(items) => items.iter_mut().for_each(|item| apply(item, int64)),
         Value::Object(fields) => fields.values_mut().for_each(|field| apply(field, int64)),
+        _ => {}
+    }
+    match int64 {
+        Int64::Safe if is_wide(json) => describe_as_either(json),
+        Int64::String if is_wide(json) => describe_as_string(json),
+        _ if has_type(json, "integer") => describe_as_number(json),
         _ => {}
     }
 }
@@ -35,6 +32,26 @@ pub(super) fn has_type(schema: &Value, name: &str) -> bool {
         Value::Array(types) => types.iter().any(|one| one == name),
         only => only == name,
     }
+}
+
+fn describe_as_number(schema: &mut Value) {
+    match schema["format"].as_str() {
+        Some("int8" | "int16" | "uint8" | "uint16") => schema["format"] = "int32".into(),
+        None | Some("uint32" | "int" | "uint" | "uint64") => schema["format"] = "int64".into(),
+        Some(_) => {}
+    }
+}
+
+fn describe_as_either(schema: &mut Value) {
+    let Value::Object(keywords) = schema else { return };
+    let annotations = ["title", "description", "default", "examples", "deprecated", "readOnly", "writeOnly"];
+    let mut either = Value::from_iter(annotations.into_iter().filter_map(|name| keywords.remove_entry(name)));
+    let mut string = schema.clone();
+    describe_as_string(&mut string);
+    string["type"] = "string".into();
+    schema["format"] = "int64".into();
+    either["anyOf"] = json!([schema, string]);
+    *schema = either;
 }
 
 fn describe_as_string(schema: &mut Value) {

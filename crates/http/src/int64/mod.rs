@@ -1,4 +1,4 @@
-//! 64-bit integers as strings, for clients that round numbers above 2^53 (RFC 7493, section 2.2).
+//! 64-bit integers as strings, because JavaScript rounds numbers above 2^53 (RFC 7493, section 2.2).
 //!
 //! Only quotes are added to a text or removed from it, so every other byte stays. `shapes` finds their places, and `formats` describes them.
 
@@ -20,21 +20,28 @@ use crate::query;
 /// How 64-bit integers are written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Int64 {
+    /// A string only if JavaScript would round it.
+    Safe,
     Number,
     String,
 }
+
+/// Returns the offsets of the strings in a body that its type wants as integers, as [`values::json::quoted_integers`] does.
+pub(crate) type Search = fn(&str) -> Vec<usize>;
 
 impl Int64 {
     pub(crate) const PARAMETER: &str = "int64";
 
     pub(crate) fn requested(uri: &Uri) -> Result<Option<Self>, Problem> {
         let Some(name) = query::one(uri, Self::PARAMETER)? else { return Ok(None) };
-        let form = [Self::Number, Self::String].into_iter().find(|form| form.name() == name);
-        form.map(Some).ok_or_else(|| Problem::new(Cause::InvalidRequest, "`int64` is `string` or `number`"))
+        let form = [Self::Safe, Self::Number, Self::String].into_iter().find(|form| form.name() == name);
+        form.map(Some)
+            .ok_or_else(|| Problem::new(Cause::InvalidRequest, "`int64` is `safe`, `string` or `number`"))
     }
 
     pub(crate) fn name(self) -> &'static str {
         match self {
+            Self::Safe => "safe",
             Self::Number => "number",
             Self::String => "string",
         }
@@ -45,81 +52,75 @@ impl Int64 {
 pub(crate) fn read<T>(
     body: &str,
     shapes: &Shapes,
+    search: Search,
     read: &dyn Fn(&str) -> Result<T, Problem>,
 ) -> Result<T, Problem> {
-    if let Ok(value) = read(body) {
-        return Ok(value);
+    let as_sent = read(body);
+    if as_sent.is_ok() || !integers(body).any(|place| body[place].starts_with('"')) {
+        return as_sent;
     }
-    let described = shapes.in_request(body);
-    // With spaces in their place, errors still name the right column.
-    let unquoted =
-        edited(body, |place| described.contains(&place.start).then(|| body[place].replace('"', " ")));
-    match read_by_trials(unquoted, read) {
+    // The schema finds them all at once, also in tagged enums.
+    let by_schema = unquoted(body, &shapes.in_request(body));
+    let differs = by_schema != body;
+    match read_by_type(by_schema, search, read) {
         // A field with its own `deserialize_with` may want a string, whatever its schema says.
-        Err(problem) if problem.detail.contains("invalid type: integer") => {
-            read_by_trials(body.to_owned(), read)
-        }
+        Err(problem) if differs => read_by_type(body.to_owned(), search, read)
+            .map_err(|other| if other.code == Cause::TooLarge { problem } else { other }),
         result => result,
     }
 }
 
-/// Where no schema describes a type, its errors name the strings that it wants as integers, one at a time.
-fn read_by_trials<T>(mut json: String, read: &dyn Fn(&str) -> Result<T, Problem>) -> Result<T, Problem> {
+/// Removes the quotes that the type asks for, until it accepts the text.
+fn read_by_type<T>(
+    mut json: String,
+    search: Search,
+    read: &dyn Fn(&str) -> Result<T, Problem>,
+) -> Result<T, Problem> {
     // The report of a task may be larger than that.
-    let mut bytes_left = TRIAL_BYTES_MAX.max(4 * json.len());
-    let mut trial = |json: &str| {
-        bytes_left = bytes_left.checked_sub(json.len()).ok_or_else(|| {
-            Problem::new(
-                Cause::TooLarge,
-                "too many integers are strings: send numbers, or derive `JsonSchema` for their type",
-            )
-        })?;
-        Ok::<_, Problem>(read(json))
-    };
-    'reading: loop {
-        let problem = match trial(&json)? {
+    for _ in 0..(SEARCH_BYTES_MAX / json.len()).max(4) {
+        let problem = match read(&json) {
             Ok(value) => return Ok(value),
             Err(problem) => problem,
         };
-        let Some(wanted) = wanted_as_integer(&problem) else { return Err(problem) };
-        let places = Vec::from_iter(integers(&json).filter(|place| json[place.clone()] == *wanted));
-        for place in &places {
-            // Among equal strings it is the one whose replacement the error names.
-            let marked = || [&json[..place.start], MARKER, &json[place.end..]].concat();
-            if places.len() == 1
-                || trial(&marked())?.is_err_and(|other| wanted_as_integer(&other) == Some(MARKER))
-            {
-                json.replace_range(place.clone(), &wanted.replace('"', " "));
-                continue 'reading;
-            }
+        let next = unquoted(&json, &search(&json).into_iter().collect());
+        if next == json {
+            return Err(problem);
         }
-        return Err(problem);
+        json = next;
     }
+    let advice = "too many integers in tagged, untagged or flattened parts are strings: send numbers, or derive `JsonSchema` for their type";
+    Err(Problem::new(Cause::TooLarge, advice))
 }
 
-/// The string, with its quotes, in serde's error for a 64-bit integer.
-fn wanted_as_integer(problem: &Problem) -> Option<&str> {
-    let (string, expected) = problem.detail.split_once(UNEXPECTED_STRING)?.1.split_once(", expected ")?;
-    let name = expected.trim_start_matches("a nonzero ").split(' ').next()?;
-    matches!(name, "u64" | "i64" | "usize" | "isize").then_some(string)
+/// With spaces in place of the quotes at these offsets, so that errors still name the right column.
+fn unquoted(json: &str, offsets: &BTreeSet<usize>) -> String {
+    edited(json, |place| offsets.contains(&place.start).then(|| json[place].replace('"', " ")))
 }
 
-pub(crate) async fn quote_response(response: Response, shapes: &Shapes) -> Answer {
+pub(crate) async fn quote_response(response: Response, int64: Int64, shapes: &Shapes) -> Answer {
     let media_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let Some(media_type) = media_type.filter(|name| name.ends_with("json")).map(str::to_owned) else {
+    if int64 == Int64::Number || !media_type.is_some_and(|name| name.ends_with("json")) {
         return Ok(response);
-    };
+    }
     let (head, body) = response.into_parts();
     // It is in memory already.
     let bytes = axum::body::to_bytes(body, usize::MAX).await;
     let bytes = bytes.map_err(|error| Problem::internal(Executed::Maybe).logging(&error))?;
-    let json = String::from_utf8_lossy(&bytes);
-    let json = quoted(&json, &shapes.in_response(&json, head.status.as_str(), &media_type));
+    let json = String::from_utf8(bytes.into()).expect("an endpoint writes its JSON as a `String`");
+    let media_type = head.headers[CONTENT_TYPE].to_str().unwrap_or_default();
+    let json = in_form(json, int64, |json| shapes.in_response(json, head.status.as_str(), media_type));
     Ok(Response::from_parts(head, json.into()))
 }
 
-pub(crate) fn quote_event(json: &str, shapes: &Shapes) -> String {
-    quoted(json, &shapes.in_event(json))
+/// `wide` returns the offsets of the integers that have 64 bits or more by their schema.
+pub(crate) fn in_form(json: String, int64: Int64, wide: impl FnOnce(&str) -> BTreeSet<usize>) -> String {
+    let has_long_number =
+        || json.as_bytes().split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() > SAFE_DIGITS);
+    match int64 {
+        Int64::String => quoted(&json, &wide(&json)),
+        Int64::Safe if has_long_number() => quoted(&json, &BTreeSet::new()),
+        Int64::Safe | Int64::Number => json,
+    }
 }
 
 /// Quotes the integers at these offsets, and any other that JavaScript would round.
@@ -180,7 +181,7 @@ fn tokens(json: &str) -> impl Iterator<Item = Range<usize>> {
 
 /// JavaScript's `Number.MAX_SAFE_INTEGER`.
 const SAFE_MAX: u64 = (1 << 53) - 1;
-const UNEXPECTED_STRING: &str = "invalid type: string ";
-const MARKER: &str = r#""?""#;
-/// Each trial reads the whole text. This allows a list of 400 ids, and costs what four of the largest bodies do.
-const TRIAL_BYTES_MAX: usize = 4 << 20;
+/// Every integer with this many digits is below that.
+const SAFE_DIGITS: usize = 15;
+/// Each search reads the whole text. This costs what four of the largest bodies do.
+const SEARCH_BYTES_MAX: usize = 4 << 20;

@@ -34,7 +34,7 @@ impl Shapes {
         self.find(json, &self.operation["responses"][status]["content"][media_type]["schema"])
     }
 
-    pub(super) fn in_event(&self, json: &str) -> BTreeSet<usize> {
+    pub(crate) fn in_event(&self, json: &str) -> BTreeSet<usize> {
         self.find(json, &self.operation["responses"]["200"]["content"]["text/event-stream"]["x-data"])
     }
 

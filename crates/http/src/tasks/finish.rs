@@ -35,6 +35,13 @@ struct Finish {
     retry_after_ms: Option<u32>,
 }
 
+/// The part of a report that has the task's type.
+#[derive(Deserialize)]
+pub(super) struct WithResult<O> {
+    #[serde(rename = "result")]
+    _result: O,
+}
+
 /// A report that is refused fails the attempt too. Otherwise the next poll would begin it again, without a delay or a limit.
 pub(super) async fn serve(kind: Arc<Kind>, request: Request) -> Answer {
     let link = kind.link("");
@@ -79,7 +86,7 @@ fn read(kind: &Kind, mut request: Request) -> Result<(Token, Report), Problem> {
     }
     let Addressed { token } = serde_json::from_str(&request.body).map_err(Problem::invalid_value)?;
     let token = Token::parse(&token, kind.name)?;
-    let report = request.read(&|body| outcome(kind, &token.assignment, body));
+    let report = request.read(kind.quoted_integers, &|body| outcome(kind, &token.assignment, body));
     Ok((token, report))
 }
 

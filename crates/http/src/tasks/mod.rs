@@ -21,6 +21,7 @@ use workflow::{Failure, Payload};
 use self::token::Token;
 use crate::api::{Action, Api};
 use crate::endpoint::{Answer, Endpoint};
+use crate::int64::Search;
 use crate::openapi::Operation;
 use crate::problem::Problem;
 use crate::request::Request;
@@ -32,6 +33,8 @@ struct Kind {
     name: &'static str,
     input: fn(&Link, &Assignment) -> Result<Box<RawValue>, Failure>,
     result: fn(&Link, &str) -> Result<Payload, Problem>,
+    /// In the report of a result.
+    quoted_integers: Search,
     /// For the polls that read a large input.
     large_inputs: Semaphore,
 }
@@ -58,9 +61,12 @@ impl Api {
             store: self.store.clone(),
             name: task.name(),
             input: |link, assignment| {
-                Ok(serde_json::value::to_raw_value(&link.decode_input::<I>(assignment)?)?)
+                let input = link.decode_input::<I>(assignment)?;
+                values::json::check_finite(&input)?;
+                Ok(serde_json::value::to_raw_value(&input)?)
             },
             result: finish::encode::<O>,
+            quoted_integers: values::json::quoted_integers::<finish::WithResult<O>>,
             large_inputs: Semaphore::new(LARGE_INPUTS_MAX),
         });
         self.add(kind.endpoint("poll", move |operation| poll::describe(input, operation), poll::serve));

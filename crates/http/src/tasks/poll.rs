@@ -280,6 +280,9 @@ impl<'a> Session<'a> {
     }
 
     async fn input(&self, assignment: &Assignment, is_large: bool) -> Result<Box<RawValue>, Failure> {
+        if let Some(checkpoint) = &assignment.checkpoint {
+            values::json::check_finite(&checkpoint.decode::<durable::Value>()?)?;
+        }
         let to_json = self.kind.input;
         if !is_large {
             return to_json(&self.link, assignment);

@@ -83,6 +83,8 @@ fn only_what_is_listed_can_be_reached() {
     on_node(async |node, all| {
         for path in [
             "accounts/ada/reset",
+            "accounts/ada/pin",
+            "accounts/ada/audit",
             "accounts/ada/$json",
             "accounts/ada/add@1",
             "accounts/a/b/add",
@@ -99,11 +101,50 @@ fn only_what_is_listed_can_be_reached() {
             "GET, HEAD, PUT"
         );
 
-        let some = Http::open(node.http().methods(ACCOUNTS, ["reset"]));
+        let some = Http::open(node.http().methods(ACCOUNTS, ["reset", "pin"]));
+        some.ask("POST /servers/accounts/ada/pin", "").await.is(200, "4711");
         some.ask(ADD, r#"{"amount": 1}"#).await.fails(404, "no-route");
         some.ask("POST /servers/accounts/ada/reset", "{}").await.is(202, "");
         let mistaken = node.http().methods(ACCOUNTS, ["rest"]).allow_anyone().router::<()>();
         assert_eq!(mistaken.unwrap_err().reason, "the server `accounts` has no method `rest`");
+    });
+}
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Vault;
+
+#[clusterluck::server]
+impl Vault {
+    async fn open(&self) {}
+}
+
+#[test]
+fn a_server_without_a_pub_call_fails_the_start() {
+    on_node(async |node, _| {
+        let router = node.http().server(Server::<Vault>::named("vaults")).allow_anyone().router::<()>();
+        let reason = router.unwrap_err().reason;
+        assert!(reason.contains("`vaults` has no `pub` call") && reason.contains("open"), "{reason}");
+    });
+}
+
+#[test]
+fn each_route_rejects_an_unknown_parameter() {
+    on_node(async |node, _| {
+        let http = Http::open(api(&node).ready());
+        let document = http.ask("GET /openapi.json", "").await.json();
+        let mut lines = vec!["GET /openapi.json".to_owned(), "GET /ready".to_owned()];
+        for (path, methods) in document["paths"].as_object().unwrap() {
+            for method in methods.as_object().unwrap().keys() {
+                lines.push(format!("{} {}", method.to_uppercase(), path.replace("{key}", "a")));
+            }
+        }
+        for line in lines {
+            // The second belongs to other routes.
+            for name in ["dry_run", "limit"] {
+                let answer = http.ask(&format!("{line}?{name}=1"), "{}").await;
+                answer.fails(400, "invalid-request").says(&format!("unknown parameter `{name}`"));
+            }
+        }
     });
 }
 
@@ -182,17 +223,19 @@ fn a_key_in_the_query_is_authorized_and_decoded_once() {
         let http = Http(api(&node).authorize(|_, target| target.key.starts_with("acme/")).router().unwrap());
         let ask =
             async |query: &str| http.ask(&format!("POST /servers/accounts/-/context?{query}"), "").await;
-        for (query, key) in
-            [("key=acme//../a", "acme//../a"), ("other=%&key=acme%2F%252F+%2B=", "acme/%2F +=")]
-        {
+        for (query, key) in [("key=acme//../a", "acme//../a"), ("&key=acme%2F%252F+%2B=", "acme/%2F +=")] {
             assert_eq!(ask(query).await.json()[0], key);
         }
         ask("key=other/a").await.fails(403, "forbidden");
         for query in ["key=", "key=acme/a&k%65y=other/a", "key=acme/%ff", "key=acme/%"] {
             ask(query).await.fails(400, "invalid-request");
         }
-        for (rest, key) in [("-/context", "-"), ("ada/context?key=of-middleware", "ada")] {
-            assert_eq!(open.ask(&format!("POST /servers/accounts/{rest}"), "").await.json()[0], key);
+        assert_eq!(open.ask("POST /servers/accounts/-/context?key=-", "").await.json()[0], "-");
+        for rest in ["-/context", "%2D/context?", "-/context?id=ada", "ada/context?key=bob"] {
+            open.ask(&format!("POST /servers/accounts/{rest}"), "")
+                .await
+                .fails(400, "invalid-request")
+                .says("`key`");
         }
         open.ask("POST /servers/accounts/acme/a/context", "").await.fails(404, "no-route").says("proxy");
         let document = open.ask("GET /openapi.json?keys=query", "").await.json();

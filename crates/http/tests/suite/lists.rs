@@ -87,6 +87,7 @@ fn an_index_has_pages_with_its_values() {
         let line = |rest: &str| format!("GET /indexes/shelves/by_stock?prefix=7&{rest}");
         assert_eq!(keys(&http, &line("limit=2")).await, ["b", "a", "c"]);
         assert_eq!(keys(&http, &line("limit=1&reverse=true")).await, ["c", "a", "b"]);
+        http.ask(&line("prefx=4"), "").await.fails(400, "invalid-request").says("`prefx`");
         let page = http.ask(&line("prefix=4&int64=string"), "").await.json();
         assert_eq!(page, json!({"items": [{"key": "b", "value": ["7", "4"]}], "next": null}));
         for rest in ["limit=0", "limit=101", "after=00", "prefix=four", "prefix=4&prefix=4", "reverse=2"] {

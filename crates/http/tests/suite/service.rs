@@ -1,4 +1,5 @@
 //! A small service, and a client of its router.
+#![expect(unreachable_pub, reason = "the types of a `pub` method must be `pub` too")]
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,12 +32,12 @@ pub(super) struct Account {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(super) struct Overdrawn {
+pub struct Overdrawn {
     by: Decimal,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct WithoutSchema {
+pub struct WithoutSchema {
     any: Value,
     friend: Option<DurableAddr<Account>>,
 }
@@ -51,7 +52,7 @@ pub(super) struct Order {
 #[clusterluck::server]
 impl Account {
     /// Returns the balance.
-    pub(super) async fn add(&mut self, amount: Decimal, note: Option<String>) -> Result<Decimal, Overdrawn> {
+    pub async fn add(&mut self, amount: Decimal, note: Option<String>) -> Result<Decimal, Overdrawn> {
         self.balance += amount;
         if let Some(note) = note {
             self.notes.push(note);
@@ -59,29 +60,37 @@ impl Account {
         if self.balance < Decimal::ZERO { Err(Overdrawn { by: -self.balance }) } else { Ok(self.balance) }
     }
 
-    async fn forget(&mut self) {
+    pub async fn forget(&mut self) {
         self.notes.keep_last(1);
     }
 
-    async fn echo(&self, value: WithoutSchema) -> WithoutSchema {
+    pub async fn echo(&self, value: WithoutSchema) -> WithoutSchema {
         value
     }
 
-    async fn context(&self, cx: &mut Cx<Self>) -> (String, Option<String>) {
+    pub async fn context(&self, cx: &mut Cx<Self>) -> (String, Option<String>) {
         (cx.key().to_owned(), genserver::trace::current().map(|context| context.to_string()))
     }
 
-    async fn crash(&self, _reply: ReplyTo<()>) -> Outcome {
+    pub async fn crash(&self, _reply: ReplyTo<()>) -> Outcome {
         Outcome::fail("/secret/path")
     }
 
-    async fn linger(&mut self) {
+    pub async fn linger(&mut self) {
         pass(8).await;
         self.balance += Decimal::ONE;
     }
 
+    fn pin(&self) -> u32 {
+        4711
+    }
+
+    pub(crate) async fn audit(&self) -> Decimal {
+        self.balance
+    }
+
     #[cast]
-    async fn reset(&mut self) {
+    pub async fn reset(&mut self) {
         self.balance = Decimal::ZERO;
     }
 }

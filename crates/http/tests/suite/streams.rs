@@ -95,7 +95,11 @@ fn progress_ends_with_its_run() {
         let mut reader = Reader::open(&http, progress, "").await;
         assert_eq!(
             reader.read().await,
-            [r#"{"step":"pack\n","value":{"7":18446744073709551615}}"#, "step-ended", r#"{"step":"pack\n"}"#]
+            [
+                r#"{"step":"pack\n","value":{"7":"18446744073709551615"}}"#,
+                "step-ended",
+                r#"{"step":"pack\n"}"#
+            ]
         );
         http.ask("POST /workflows/orders/a/cancel", "").await.is(202, "");
         assert_eq!(reader.read().await, ["end", "{}"]);

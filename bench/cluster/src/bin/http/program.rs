@@ -28,7 +28,7 @@ struct Total(u64);
 
 #[clusterluck::server]
 impl Total {
-    async fn add(&mut self, n: u64) -> u64 {
+    pub async fn add(&mut self, n: u64) -> u64 {
         self.0 += n;
         self.0
     }
@@ -41,7 +41,7 @@ struct Room {
 
 #[clusterluck::server]
 impl Room {
-    async fn say(&mut self, text: String) -> u64 {
+    pub async fn say(&mut self, text: String) -> u64 {
         self.lines.push(text)
     }
 }
