@@ -21,7 +21,7 @@ use self::documents::{Changed, Retried, Runs, Shown};
 use self::queues::Queue;
 use self::resume::Choices;
 use self::tasks::Tasks;
-use super::call::{check, input};
+use super::call::{check, input, is_err};
 use super::durable::documents::Json;
 use super::durable::{ask, exact};
 use crate::args::Options;
@@ -80,7 +80,7 @@ pub(crate) enum Workflow {
         #[arg(short, long)]
         wait: bool,
     },
-    /// Wait for a run's end, and print its result; it fails if the run has none
+    /// Wait for a run's end, and print its result; it fails if that is an `Err`, or the run has none
     Result(Run),
     /// Print what a run's steps emit, until it ends
     Follow {
@@ -231,7 +231,8 @@ impl Run {
         loop {
             if let Some(result) = ask(session, command.clone()).await? {
                 let text = pretty(&result, terminal_columns());
-                return exact(&documents::Ended { result: Json(result) }, text);
+                let fails = is_err(&result);
+                return Ok(exact(&documents::Ended { result: Json(result) }, text)?.failing(fails));
             }
             let show =
                 control::ShowRun { kind: self.kind.clone(), key: self.key.clone(), before: None, limit: 1 };

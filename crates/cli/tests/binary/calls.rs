@@ -141,15 +141,12 @@ async fn a_shell_calls_what_rust_calls_and_numbers_stay_exact() {
     let called = bank.run(&["call", "account", "withdraw", "0"]).await;
     assert_valid("call", &called.document());
     assert_eq!(called.out, format!("{{\n  \"ok\": true,\n  \"data\": {{\n    \"Ok\": {most}\n  }}\n}}\n"));
-    let called = bank.run(&["--text", "call", "account", "withdraw@2", &most, "--fail"]).await;
+    let called = bank.run(&["--text", "call", "account", "withdraw@2", &most]).await;
     assert_eq!((called.success, &*called.out), (true, "{\"Ok\": 0}\n"));
-    // An `Err` is an answer, unless told otherwise.
-    for (more, success) in [(&[][..], true), (&["--fail"], false)] {
-        let called = bank.run(&[&["call", "account", "withdraw", "1"], more].concat()).await;
-        assert_eq!((called.success, &called.document()["data"]), (success, &json!({"Err": 0})));
-        assert!(called.err.is_empty(), "{called:?}");
-    }
-    let session = bank.piped(&[], b"call account withdraw 1 --fail\nping\ncall account wait -\n").await;
+    let refused = bank.run(&["call", "account", "withdraw", "1"]).await;
+    assert_eq!((refused.success, &refused.document()["data"]), (false, &json!({"Err": 0})));
+    assert!(refused.err.is_empty(), "{refused:?}");
+    let session = bank.piped(&[], b"call account withdraw 1\nping\ncall account wait -\n").await;
     let documents = session.documents();
     assert_eq!((session.success, documents.len(), &documents[1]["data"]), (false, 3, &json!("pong")));
     assert!(documents[2]["error"]["message"].as_str().unwrap().starts_with("in a session"), "{documents:?}");

@@ -27,6 +27,7 @@ const BY_PRICE: Index<Product, ByNumber<Decimal>> =
     PRODUCTS.index("price", |product| vec![ByNumber(product.price)]);
 const PURGE: Flow<Purge, bool> = Flow::named("purge");
 const CONFIRM: Signal<Purge> = Signal::named("confirm");
+const CHECK: Flow<Result<u8, u8>, Result<u8, u8>> = Flow::named("check");
 const QUOTE: Flow<Product, Decimal> = Flow::named("quote");
 const OFFER: Signal<Product> = Signal::named("offer");
 const PATIENCE: Duration = Duration::from_secs(100);
@@ -133,6 +134,7 @@ async fn start(place: &Place, count: usize) -> Vec<Node> {
             app.workflow(RELAY, relay).signal(RELAY, AGAIN).workflow(CHILD, async |_, sample| Ok(sample));
         let app = app.server(PRODUCTS).index(BY_ID).index(BY_PRICE);
         let app = app.workflow(PURGE, async |_, purge| Ok(purge.dry_run)).signal(PURGE, CONFIRM);
+        let app = app.workflow(CHECK, async |_, verdict| Ok(verdict));
         let app = app.workflow(QUOTE, quote).signal(QUOTE, OFFER);
         nodes.push(app.start(builder).await.unwrap());
     }
@@ -311,4 +313,20 @@ async fn a_command_finds_keys_as_they_are_printed_and_names_an_unknown_field() {
         &run(&["workflow", "start", "purge", "p", r#"{"dry_run": true}"#, "--wait"]).await,
         &["result"]
     ));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_result_that_is_an_err_fails_its_command() {
+    let place = Place::new();
+    let node = &start(&place, 1).await[0];
+    for (key, verdict, success) in [("a", r#"{"Ok": 1}"#, true), ("b", r#"{"Err": 1}"#, false)] {
+        for words in [
+            &["workflow", "start", "check", key, verdict, "--wait"][..],
+            &["workflow", "result", "check", key],
+        ] {
+            let ended = command(&place, node, words).await;
+            assert_eq!(ended.success, success, "{ended:?}");
+            assert_eq!(ended.document()["data"]["result"].to_string(), verdict.replace(' ', ""));
+        }
+    }
 }
