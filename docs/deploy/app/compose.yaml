@@ -26,6 +26,8 @@ x-environment: &environment
   CLUSTERLUCK_LISTEN: 0.0.0.0:7022
   CLUSTERLUCK_METRICS_LISTEN: 0.0.0.0:9122
   CLUSTERLUCK_GRACE: 25s
+  # From the caller's environment. A project from `clusterluck new` does not start without it.
+  API_TOKEN:
 
 services:
   ash:
@@ -63,6 +65,9 @@ services:
       additional_contexts:
         checkout: ../clusterluck
     command: app worker
+    # The health check of an image is for a node.
+    healthcheck:
+      disable: true
     init: true
     restart: unless-stopped
     # Longer than the timeout of the longest task. A worker exits as soon as its tasks have ended.

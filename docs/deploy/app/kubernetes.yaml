@@ -132,9 +132,15 @@ spec:
               value: 50s
             - name: CLUSTERLUCK_METRICS_LISTEN
               value: 0.0.0.0:9122
-            # A project from `clusterluck new` reads it.
+            # A project from `clusterluck new` reads these two, and does not start without its token.
             - name: HTTP_LISTEN
               value: 0.0.0.0:8000
+            - name: API_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: app-token
+                  key: token
+                  optional: true
           ports:
             - name: mesh
               containerPort: 7022

@@ -1,4 +1,4 @@
-//! The project of `clusterluck new`, with its own profiles and without a lock file: its lints, its tests and its README's requests.
+//! The project of `clusterluck new`, with its own profiles and without a lock file: its lints, its tests, its README's requests and its token.
 
 use std::fs;
 use std::path::Path;
@@ -24,15 +24,51 @@ pub(super) fn check(root: &Path, program: &Path, home: &Path) -> Result<()> {
         command.env_remove("CARGO_TARGET_DIR").env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
         cargo::run(command.args(words.split(' ')))?;
     }
+    let (node, address) = start(&mut service(&project, home, ANY_PORT))?;
+    replay(&fs::read_to_string(project.join("README.md"))?, &address)?;
+    stop(node)?;
+    check_token(&project, home)?;
+    check_clock_is_rejected(&project)
+}
+
+fn service(project: &Path, home: &Path, address: &str) -> Command {
     let mut command = Command::new(project.join("target/debug/shop"));
-    command.current_dir(&project).env("XDG_CONFIG_HOME", home.join("config"));
-    let mut node = Process::spawn(command.env("HTTP_LISTEN", ANY_PORT).env("CLUSTERLUCK_LISTEN", ANY_PORT))?;
+    command.current_dir(project).env("XDG_CONFIG_HOME", home.join("config")).env_remove("API_TOKEN");
+    command.env("HTTP_LISTEN", address).env("CLUSTERLUCK_LISTEN", ANY_PORT);
+    command
+}
+
+/// Returns the address of its routes too.
+fn start(service: &mut Command) -> Result<(Process, String)> {
+    let mut node = Process::spawn(service)?;
     let line = node.line()?;
     let address = line.strip_prefix("serving http://").and_then(|rest| rest.strip_suffix("/api"));
-    replay(&fs::read_to_string(project.join("README.md"))?, address.with_context(|| line.clone())?)?;
+    let address = address.with_context(|| line.clone())?.to_owned();
+    Ok((node, address))
+}
+
+fn stop(mut node: Process) -> Result<()> {
     node.signal(testkit::Signal::TERM)?;
     node.wait()?;
-    check_clock_is_rejected(&project)
+    Ok(())
+}
+
+/// It does not start on the image's address without a token, and serves only the callers that have it.
+fn check_token(project: &Path, home: &Path) -> Result<()> {
+    let mut empty = service(project, home, ANY_PORT);
+    empty.env("API_TOKEN", "");
+    for mut open in [service(project, home, "0.0.0.0:0"), empty] {
+        ensure!(start(&mut open).is_err(), "it serves without a token: {open:?}");
+    }
+    let (node, address) = start(service(project, home, ANY_PORT).env("API_TOKEN", TOKEN))?;
+    for (given, expected) in [("", "401"), (&TOKEN[1..], "401"), (TOKEN, "200")] {
+        let mut curl = Command::new("curl");
+        curl.env("no_proxy", "*").args(["--silent", "--output", "/dev/null", "--write-out", "%{http_code}"]);
+        curl.args(["--header", &format!("Authorization: Bearer {given}")]);
+        let status = testkit::output(curl.arg(format!("{address}/api/workflows/orders/17")))?;
+        ensure!(status == expected, "the token `{given}` gets {status}, and not {expected}");
+    }
+    stop(node)
 }
 
 /// A unit test replays within one real second, so only the lint finds a workflow that reads the wall clock.
@@ -66,6 +102,7 @@ fn replay(page: &str, address: &str) -> Result<()> {
 }
 
 const ANY_PORT: &str = "127.0.0.1:0";
+const TOKEN: &str = "0123456789abcdef";
 
 #[cfg(test)]
 mod tests {

@@ -4,14 +4,17 @@ mod order;
 mod product;
 #[cfg(test)]
 mod tests;
+mod token;
 
 use anyhow::Context;
 use clusterluck::app::prelude::*;
+use clusterluck::http::Scheme;
 use clusterluck::http::axum::Router;
 use tokio::net::TcpListener;
 
 use crate::order::{ORDERS, PAID};
 use crate::product::PRODUCTS;
+use crate::token::Token;
 
 /// What every node runs.
 fn app() -> App {
@@ -22,13 +25,14 @@ fn app() -> App {
 }
 
 /// Only what is listed here can be reached over HTTP.
-fn routes(node: &Node) -> anyhow::Result<Router> {
+fn routes(node: &Node, token: Token) -> anyhow::Result<Router> {
     let api = node
         .http()
         .methods(PRODUCTS, ["restock", "stock"])
         .workflow(ORDERS)
         .signal(ORDERS, PAID)
-        .allow_anyone();
+        .security(Scheme::Bearer)
+        .access(move |request, _target| token.check(&request.headers));
     Ok(Router::new().nest("/api", api.router()?))
 }
 
@@ -41,7 +45,9 @@ async fn main() -> anyhow::Result<()> {
     let listener = TcpListener::bind(&address)
         .await
         .with_context(|| format!("cannot listen at {address}: set HTTP_LISTEN"))?;
+    let secret = std::env::var_os("API_TOKEN").map(|secret| secret.to_string_lossy().into());
+    let token = Token::new(secret, listener.local_addr()?)?;
     let node = app().open("data").await?;
     println!("serving http://{}/api", listener.local_addr()?);
-    Ok(node.serve(listener, routes(&node)?).await?)
+    Ok(node.serve(listener, routes(&node, token)?).await?)
 }

@@ -14,11 +14,15 @@ async fn new(place: &Place, arguments: &[&str]) -> Run {
 
 /// The dependency on Clusterluck, as cargo reads it.
 fn dependency(project: &Path) -> Value {
-    let mut cargo = std::process::Command::new(env!("CARGO"));
-    cargo.current_dir(project).args(["metadata", "--no-deps", "--offline", "--format-version=1"]);
-    let metadata: Value = serde_json::from_str(&testkit::output(&mut cargo).unwrap()).unwrap();
+    let metadata = metadata(project);
     let mut dependencies = metadata["packages"][0]["dependencies"].as_array().unwrap().iter();
     dependencies.find(|dependency| dependency["name"] == "clusterluck").unwrap().clone()
+}
+
+fn metadata(project: &Path) -> Value {
+    let mut cargo = std::process::Command::new(env!("CARGO"));
+    cargo.current_dir(project).args(["metadata", "--no-deps", "--offline", "--format-version=1"]);
+    serde_json::from_str(&testkit::output(&mut cargo).unwrap()).unwrap()
 }
 
 fn library_of(project: &Path) -> PathBuf {
@@ -53,6 +57,27 @@ async fn another_checkout_or_a_repository_can_be_named() {
 
     assert!(new(&place, &["b", "--git", "https://host.example/luck", "--rev", "v1"]).await.success);
     assert_eq!(dependency(&place.path().join("b"))["source"], "git+https://host.example/luck?rev=v1");
+}
+
+#[tokio::test]
+async fn a_workspace_around_the_project_keeps_working() {
+    let place = Place::new();
+    let manifest = "[package]\nname = 'outer'\n[lib]\npath = 'none.rs'\n[workspace]\nmembers = ['crates/*']";
+    fs::write(place.path().join("Cargo.toml"), manifest).unwrap();
+    fs::create_dir_all(place.path().join("crates/prepared")).unwrap();
+    for (folder, members) in [("crates/prepared", 2), ("crates/shop", 3), ("apart", 3)] {
+        assert!(new(&place, &[folder]).await.success);
+        assert_eq!(metadata(place.path())["packages"].as_array().unwrap().len(), members);
+        let is_root = metadata(&place.path().join(folder))["packages"].as_array().unwrap().len() == 1;
+        assert_eq!(is_root, folder == "apart");
+    }
+    // The first has the name of a member, and the second would leave a member without a manifest.
+    for folder in ["crates/outer", "crates/group/shop"] {
+        let failure = new(&place, &[folder]).await.failure();
+        assert!(failure.contains("would break the workspace"), "{failure}");
+        assert_eq!(fs::read_dir(place.path().join("crates")).unwrap().count(), 2);
+    }
+    assert_eq!(fs::read_to_string(place.path().join("Cargo.toml")).unwrap(), manifest);
 }
 
 #[test]

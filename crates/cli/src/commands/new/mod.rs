@@ -1,6 +1,7 @@
 //! `new`: a project with a server, a workflow, HTTP routes and their tests. Its files are in the folder `template`.
 
 mod source;
+mod workspace;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,6 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
 use self::source::Source;
+use self::workspace::{Role, errors_above};
 use crate::output::Answer;
 use crate::render::json::document;
 use crate::render::text::{STRONG, printable};
@@ -41,16 +43,19 @@ impl New {
             (None, Some(url)) => Source::git(url, self.rev)?,
             (None, None) => Source::of_this_program()?,
         };
-        let files = files(name, &source.seen_from(&project))?;
-        write_all(&project, &files).with_context(failed)?;
+        let role = create(&project, name, &source.seen_from(&project)).with_context(failed)?;
+        let place = match role {
+            Role::Root => "",
+            Role::Member => ", as a member of the workspace around it",
+        };
 
         let folder = printable(&shell_word(&shown)?);
         let text = format!(
-            "created {STRONG}{name}{STRONG:#}, on Clusterluck from {}\n\n    cd {folder}\n    cargo run\n\n\
+            "created {STRONG}{name}{STRONG:#}, on Clusterluck from {}{place}\n\n    cd {folder}\n    cargo run\n\n\
              The first build takes a few minutes. README.md has the first requests.",
             printable(&source.to_string())
         );
-        let files = files.iter().map(|(file, _)| (*file).to_owned()).collect();
+        let files = TEMPLATE.map(|(file, _)| file.to_owned()).into();
         Ok(Answer::new(
             Document { name: name.to_owned(), path: shown, source: source.to_string(), files },
             text,
@@ -82,13 +87,39 @@ fn package_name(project: &Path) -> Result<&str> {
     Ok(name)
 }
 
+/// Writes the project as the root of its own workspace, unless that breaks a workspace around it.
+fn create(project: &Path, name: &str, source: &Source) -> Result<Role> {
+    let before = errors_above(project)?;
+    let write = |role| write_all(project, &files(name, source, role)?);
+    // A workspace that already fails may lack only this manifest, if the folder was listed or created first.
+    let as_root = write(Role::Root)?;
+    if errors_above(project)? == before {
+        return Ok(Role::Root);
+    }
+    as_root.remove()?;
+    let as_member = write(Role::Member)?;
+    let Some((folder, error)) =
+        errors_above(project)?.into_iter().find(|(folder, _)| !before.contains_key(folder))
+    else {
+        return Ok(Role::Member);
+    };
+    as_member.remove()?;
+    bail!("it would break the workspace in {}. Nothing was written. Cargo says: {error}", folder.display())
+}
+
 /// The name and the text of each file.
-fn files(name: &str, source: &Source) -> Result<Vec<(&'static str, String)>> {
+fn files(name: &str, source: &Source, role: Role) -> Result<Vec<(&'static str, String)>> {
+    let workspace = match role {
+        Role::Root => format!(
+            "\n# Cargo reads profiles only at the root of a workspace.\n[workspace]\n{}\n{PROFILES}",
+            source.exclusion()?
+        ),
+        Role::Member => String::new(),
+    };
     let values = [
         ("name", name.to_owned()),
-        ("profiles", PROFILES.to_owned()),
+        ("workspace", workspace),
         ("source", source.dependency()?),
-        ("exclusion", source.exclusion()?),
         ("install", source.install_arguments()?),
         ("docker_build", source.docker_build()?),
         ("docker_checkout", source.docker_checkout()?),
@@ -110,30 +141,43 @@ fn filled(template: &str, values: &[(&str, String)]) -> String {
 }
 
 /// Writes all files, or none.
-fn write_all(project: &Path, files: &[(&str, String)]) -> Result<()> {
+fn write_all(project: &Path, files: &[(&str, String)]) -> Result<Written> {
     ensure!(project.is_dir() || fs::symlink_metadata(project).is_err(), "it is not a folder");
     let exists = |file: &&str| fs::symlink_metadata(project.join(file)).is_ok();
     let existing = Vec::from_iter(files.iter().map(|(file, _)| *file).filter(exists));
     ensure!(existing.is_empty(), "it already has {}. Nothing was written", existing.join(", "));
-    let mut created = Vec::new();
+    let mut written = Written(Vec::new());
     for (file, text) in files {
-        let path = project.join(file);
-        let written = create(&path).and_then(|mut file| {
-            created.push(path);
-            file.write_all(text.as_bytes())
-        });
-        if let Err(error) = written {
-            let left = created.iter().filter(|path| fs::remove_file(path).is_err()).count();
-            ensure!(left > 0, "cannot write {file}: {error}. No file was left behind");
-            bail!("cannot write {file}: {error}. It has left {left} of its files behind");
+        if let Err(error) = written.add(&project.join(file), text) {
+            written.remove().with_context(|| format!("cannot write {file}: {error}"))?;
+            bail!("cannot write {file}: {error}. No file was left behind");
         }
     }
-    Ok(())
+    Ok(written)
 }
 
-fn create(path: &Path) -> io::Result<File> {
-    fs::create_dir_all(path.parent().expect("the file is in the project"))?;
-    File::create_new(path)
+/// The new files and folders, in the order of their creation. Even an empty folder can break a workspace.
+struct Written(Vec<PathBuf>);
+
+impl Written {
+    fn add(&mut self, path: &Path, text: &str) -> io::Result<()> {
+        let missing = Vec::from_iter(path.ancestors().skip(1).take_while(|folder| !folder.is_dir()));
+        for folder in missing.into_iter().rev() {
+            fs::create_dir(folder)?;
+            self.0.push(folder.to_owned());
+        }
+        let mut file = File::create_new(path)?;
+        self.0.push(path.to_owned());
+        file.write_all(text.as_bytes())
+    }
+
+    fn remove(self) -> Result<()> {
+        for path in self.0.iter().rev() {
+            let removed = if path.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) };
+            removed.with_context(|| format!("cannot remove {} again", path.display()))?;
+        }
+        Ok(())
+    }
 }
 
 fn shell_word(text: &str) -> Result<String> {
@@ -141,7 +185,7 @@ fn shell_word(text: &str) -> Result<String> {
 }
 
 /// A folder with a `Cargo.toml` would be left out of the published package, and an ignore file would apply to it. So those are renamed.
-const TEMPLATE: [(&str, &str); 10] = [
+const TEMPLATE: [(&str, &str); 11] = [
     (".dockerignore", include_str!("../../../template/dockerignore")),
     (".gitignore", include_str!("../../../template/gitignore")),
     ("Cargo.toml", include_str!("../../../template/Cargo.toml.in")),
@@ -152,6 +196,7 @@ const TEMPLATE: [(&str, &str); 10] = [
     ("src/order.rs", include_str!("../../../template/src/order.rs")),
     ("src/product.rs", include_str!("../../../template/src/product.rs")),
     ("src/tests.rs", include_str!("../../../template/src/tests.rs")),
+    ("src/token.rs", include_str!("../../../template/src/token.rs")),
 ];
 /// The tutorial quotes them too.
 const PROFILES: &str = include_str!("../../../template/profiles.toml");

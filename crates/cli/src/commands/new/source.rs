@@ -128,8 +128,14 @@ impl Source {
     }
 
     pub(super) fn docker_build(&self) -> Result<String> {
-        let Self::Checkout(root) = self else { return Ok("docker build -t app .".to_owned()) };
-        Ok(format!("docker build --build-context checkout={} -t app .", shell_word(&slashed(root)?)?))
+        let options = match self {
+            Self::Checkout(root) => format!("--build-context checkout={} ", shell_word(&slashed(root)?)?),
+            Self::Git { url, .. } if url.starts_with("ssh://") => {
+                "--ssh default --secret id=known_hosts,src=$HOME/.ssh/known_hosts ".to_owned()
+            }
+            Self::Git { .. } | Self::Registry(_) => String::new(),
+        };
+        Ok(format!("docker build {options}-t app ."))
     }
 
     /// The line that copies a checkout to the place where `Cargo.toml` expects it.
