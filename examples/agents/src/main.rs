@@ -14,6 +14,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
         [mode, address, provider] if mode == "node" => {
             let listener = TcpListener::bind(address).await?;
+            if !listener.local_addr()?.ip().is_loopback() {
+                return Err("the example has no authentication, so it serves only a loopback address".into());
+            }
             let node = app::app(Provider::http(provider)).open("data").await?;
             tokio::select! {
                 served = axum::serve(listener, http::routes(node.clone())) => Ok(served?),

@@ -31,6 +31,9 @@ where
         [mode, address, provider] if mode == "node" => {
             // ANCHOR: serve
             let listener = TcpListener::bind(address).await?;
+            if !listener.local_addr()?.ip().is_loopback() {
+                return Err("the example has no authentication, so it serves only a loopback address".into());
+            }
             let outside = Outside::http(format!("http://{provider}"));
             let node = shop::app(outside, order).open("data").await?;
             tokio::select! {
