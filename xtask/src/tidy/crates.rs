@@ -1,5 +1,7 @@
 //! Crates depend on each other as drawn in `ARCHITECTURE.md`, obey the workspace's lints, and are published with all they need.
 //!
+//! They pin each other with `=`, because they use each other's hidden items, which any release may change.
+//!
 //! That vclock and hashring reach no runtime, clock or socket is proved by `cargo xtask no-std`.
 
 use cargo_metadata::{DependencyKind, Package};
@@ -129,7 +131,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 const PUBLISHED_WITH: &[&str] = &["README.md", "LICENSE-MIT", "LICENSE-APACHE"];
 
 pub(super) fn check(repo: &Repo) -> Vec<Breach> {
-    let mut breaches = Vec::new();
+    let mut breaches = unpinned(repo);
     let Some(metadata) = &repo.metadata else { return breaches };
     for package in metadata.workspace_packages() {
         let path = package.manifest_path.strip_prefix(&metadata.workspace_root).ok();
@@ -157,6 +159,21 @@ pub(super) fn check(repo: &Repo) -> Vec<Breach> {
     breaches
 }
 
+/// The lines of all manifests that give one of our crates a version other than exactly today's.
+fn unpinned(repo: &Repo) -> Vec<Breach> {
+    let pin = concat!("version = \"=", env!("CARGO_PKG_VERSION"), "\"");
+    let mut breaches = Vec::new();
+    for manifest in repo.files.iter().filter(|file| file.path.ends_with("Cargo.toml")) {
+        for (number, line) in (1..).zip(manifest.text.lines()) {
+            let is_ours = line.contains("clusterluck") && line.contains("path = ");
+            if is_ours && line.contains("version = ") && !line.contains(pin) {
+                breaches.push(manifest.breach(number, format!("pin our crate with `{pin}`")));
+            }
+        }
+    }
+    breaches
+}
+
 /// The dependencies that its layer may not have.
 fn forbidden(package: &Package) -> Vec<&str> {
     let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| package.name.as_str() == *name) else {
@@ -173,6 +190,16 @@ fn forbidden(package: &Package) -> Vec<&str> {
 mod tests {
     use super::*;
     use crate::cargo;
+    use crate::tidy::repo::places;
+
+    #[test]
+    fn a_crate_of_ours_without_an_exact_version_is_caught() {
+        let version = env!("CARGO_PKG_VERSION");
+        let line = |version: &str| format!("clusterluck = {{ path = \"../a\", version = \"{version}\" }}\n");
+        let manifest = [&format!("={version}"), version, "=0.1.0"].map(line).concat();
+        let repo = Repo::made_of(&[("a/Cargo.toml", &manifest)]);
+        assert_eq!(places(&unpinned(&repo)), ["a/Cargo.toml:2", "a/Cargo.toml:3"]);
+    }
 
     #[tier::slow]
     #[test]

@@ -34,13 +34,16 @@ const WRAPPERS: &[(&str, &str)] = &[
     ("routing", "tokio_util"),
 ];
 
+/// Hidden modules that only our own crates use. Those pin each other, so they agree on the version of a foreign type.
+const INTERNAL: &[&str] = &["crates/durable/src/times.rs", "crates/netkernel/src/input/text.rs"];
+
 pub(super) fn check(repo: &Repo) -> Vec<Breach> {
     let mut public: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
     for file in repo.sources() {
         public.entry(file.crate_name()).or_default().extend(file.items.iter().filter_map(public_type));
     }
     let mut breaches = Vec::new();
-    for file in repo.sources() {
+    for file in repo.sources().filter(|file| !INTERNAL.contains(&file.path.as_str())) {
         let Some(foreign) = file.crate_name().and_then(|name| repo.foreign.get(name)) else { continue };
         let mut imports = BTreeMap::new();
         for item in &file.items {
