@@ -38,7 +38,7 @@ struct Arguments {
 enum Command {
     /// The gate: formatting, house rules, lints, tests, examples, released programs and Python
     Ci(ci::Arguments),
-    /// A dry run of a release: the full gate, the API check and rolling upgrades. Nothing is published
+    /// A dry run of a release: the full gate and rolling upgrades. Nothing is published
     Release {
         /// Only these steps, such as `version publish`
         steps: Vec<String>,
@@ -81,7 +81,7 @@ enum Command {
     Examples,
     /// The lints, types and tests of the Python package
     Python,
-    /// Whether what was written against the release still builds
+    /// Whether the guide and the examples of the latest release work with today's crates
     Released,
     /// Run a benchmark: `bench <name> [arguments…]`
     Bench(bench::Arguments),

@@ -9,15 +9,11 @@ use cargo_metadata::MetadataCommand;
 
 use crate::cargo::{self, cargo};
 use crate::ci;
-use crate::released::{self, Release};
+use crate::released::Release;
 use crate::steps::{self, Outcome, Scope, Step};
 
 pub(crate) fn run(root: &Path, chosen: &[String]) -> Result<()> {
-    let mut steps = vec![
-        Step::new("version", || version(root)),
-        Step::new("publish", || publish(root)),
-        Step::new("api", || released::api::run(root)),
-    ];
+    let mut steps = vec![Step::new("version", || version(root)), Step::new("publish", || publish(root))];
     steps.extend(ci::all_steps(root, Scope::Release, false));
     for kind in ["upgrade", "mixed-voters"] {
         steps.push(Step::new(kind, move || {

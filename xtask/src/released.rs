@@ -1,8 +1,8 @@
-//! The releases whose users were promised that what they wrote, run and stored goes on working.
+//! The releases. What any of them has stored opens whole. The programs of the latest keep working, and so does a rolling upgrade from it.
 
-pub(crate) mod api;
-mod netcore;
+mod breaks;
 pub(crate) mod programs;
+mod servers;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +11,7 @@ use std::{fmt, fs};
 use anyhow::{Context, Result};
 
 use crate::cargo;
-use crate::steps::{self, Outcome, Step};
+use crate::steps::{self, Step};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Release {
@@ -28,29 +28,25 @@ pub(crate) const RELEASES: &[Release] = &[
     Release { version: "0.1.3", commit: "d03808137cb84c65602b5fca71b82d576d52290b", store_version: Some(2) },
     Release { version: "0.1.4", commit: "d9d7be6929096d7f32cd148e89fe656e5053eca7", store_version: Some(3) },
     Release { version: "0.1.5", commit: "e793f6940a600babd5dfe49800aa09d2ed2a5868", store_version: Some(4) },
+    Release { version: "0.1.6", commit: "6b04c2fec5e5f54b7aca31b1ccb5109fa309df99", store_version: Some(5) },
 ];
 /// A rolling upgrade starts here.
 pub(crate) const LATEST: Release = RELEASES[RELEASES.len() - 1];
 
-/// Checks today's crates against every release.
+/// The step `programs` of the full gate, alone.
 pub(crate) fn run(root: &Path) -> Result<()> {
-    steps::run(vec![
-        Step::new("programs", || programs::run(root, RELEASES)),
-        Step::new("api", || api::run(root)),
-    ])
-}
-
-/// Whether this clone has the released commits.
-fn are_here(root: &Path) -> bool {
-    RELEASES.iter().all(|Release { commit, .. }| {
-        cargo::succeeds(Command::new("git").current_dir(root).args(["cat-file", "-e", commit]))
-    })
+    steps::run(vec![Step::new("programs", || programs::run(root))])
 }
 
 impl Release {
     pub(crate) fn named(version: &str) -> Result<Self> {
         let release = RELEASES.iter().find(|release| release.version == version);
         release.copied().with_context(|| format!("{} has no release {version}", file!()))
+    }
+
+    /// Whether this clone has its commit.
+    fn is_here(self, root: &Path) -> bool {
+        cargo::succeeds(Command::new("git").current_dir(root).args(["cat-file", "-e", self.commit]))
     }
 
     /// The folder for this release's sources, and for what is built from them.
@@ -60,12 +56,16 @@ impl Release {
 
     /// The released sources, unpacked once from the repository's history.
     pub(crate) fn tree(self, root: &Path) -> Result<PathBuf> {
-        let folder = self.folder(root);
-        let (tree, unpacking, archive) =
-            (folder.join("tree"), folder.join("unpacking"), folder.join("tree.tar"));
-        if tree.exists() {
-            return Ok(tree);
+        let tree = self.folder(root).join("tree");
+        if !tree.exists() {
+            self.unpack(root, &tree)?;
         }
+        Ok(tree)
+    }
+
+    /// Creates the folder `tree` only when it is complete.
+    fn unpack(self, root: &Path, tree: &Path) -> Result<()> {
+        let (unpacking, archive) = (tree.with_extension("unpacking"), tree.with_extension("tar"));
         fs::create_dir_all(&unpacking).with_context(|| format!("creating {}", unpacking.display()))?;
         cargo::run(
             Command::new("git")
@@ -76,8 +76,7 @@ impl Release {
         )
         .context("unpacking the released commit (`git fetch --unshallow` brings the whole history)")?;
         cargo::run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&unpacking))?;
-        fs::rename(&unpacking, &tree).with_context(|| format!("creating {}", tree.display()))?;
-        Ok(tree)
+        fs::rename(&unpacking, tree).with_context(|| format!("creating {}", tree.display()))
     }
 }
 
@@ -122,6 +121,3 @@ impl fmt::Display for Release {
         formatter.write_str(&self.commit[..7])
     }
 }
-
-const NOT_HERE: Outcome =
-    Outcome::Skipped("the released commits are not in this clone (`git fetch --unshallow`)");

@@ -13,7 +13,7 @@ use crate::{examples, functions, matrix, no_std, projects, python, released, was
 pub(super) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
     let mut steps = vec![
         Step::new("examples", || examples::run(root)),
-        Step::new("programs", || released::programs::run(root, released::RELEASES)),
+        Step::new("programs", || released::programs::run(root)),
         Step::new("functions", || functions::run(root, false).map(|()| Outcome::Passed)),
         Step::new("docs", || docs(root)),
         Step::new("guide", || guide(root)),

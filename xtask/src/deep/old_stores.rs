@@ -1,4 +1,5 @@
 //! Today's build opens a store of each release with 1,000,000 keys, and is killed while it moves their rows into sorted files.
+//! The rows of a store of version 5 are there already.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ pub(super) fn run(root: &Path, only: &str) -> Result<Verdict> {
     for release in releases {
         let (released, folder) =
             (build(root, &release.tree(root)?, release.version)?, root.join(FOLDER).join("store"));
-        match open(&released, &today, &folder) {
+        match open(&released, &today, &folder, release.store_version < Some(SORTED_VERSION)) {
             Ok(kills) => opened.push(format!("{} after {kills} kills", release.version)),
             Err(error) => {
                 return Ok(Verdict::Failed(format!(
@@ -49,7 +50,7 @@ fn build(root: &Path, tree: &Path, name: &str) -> Result<PathBuf> {
 }
 
 /// Returns how often today's build was killed before it had moved all rows.
-fn open(released: &Path, today: &Path, folder: &Path) -> Result<usize> {
+fn open(released: &Path, today: &Path, folder: &Path, moves: bool) -> Result<usize> {
     if folder.exists() {
         fs::remove_dir_all(folder)?;
     }
@@ -64,6 +65,10 @@ fn open(released: &Path, today: &Path, folder: &Path) -> Result<usize> {
     let mut node = start(released)?;
     perform(&mut node, "fill")?;
     node.kill();
+
+    if !moves {
+        return perform(&mut start(today)?, "check").map(|()| 0);
+    }
 
     let mut kills = 0;
     for mib in KILLED_AT_MIB {
@@ -101,6 +106,8 @@ fn sorted_bytes(store: &Path) -> Result<u64> {
     Ok(files.flat_map(|file| file.metadata()).map(|file| file.len()).sum())
 }
 
+/// The first version of the store with sorted files.
+const SORTED_VERSION: u64 = 5;
 const KEYS: usize = 1_000_000;
 /// The sizes of all sorted files. Their rows take about 120 MiB, in two shards.
 const KILLED_AT_MIB: [u64; 4] = [8, 40, 75, 105];

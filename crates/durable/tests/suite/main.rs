@@ -28,7 +28,6 @@ mod one_seed;
 mod past;
 mod register_writers;
 mod registers;
-mod released_paths;
 mod reminders;
 mod rounding;
 mod rules;
