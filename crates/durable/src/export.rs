@@ -19,10 +19,12 @@ use crate::error::Error;
 use crate::format::backup::Record;
 use crate::format::encoding::layout::Layout;
 use crate::format::encoding::{self, ordered};
+use crate::format::registers::Register;
 use crate::format::rows::collections::Header;
 use crate::format::rows::transactions::{Prepared, decision};
 use crate::format::rows::{self, Expiring, Row, Write, turns};
 pub use crate::format::selection::Selection;
+use crate::import::{foreign, registers};
 use crate::past::PastError;
 use crate::restore::{Frames, RestoreError};
 
@@ -176,11 +178,13 @@ fn piece((row, value): Write, selection: &Selection) -> Option<Piece> {
     (selection.has_rows_of(&key) && !suffix.is_empty()).then_some(Piece { key, suffix, value })
 }
 
-/// A state without its type.
+/// A state, or the value of a register, without its type.
 #[derive(Debug)]
 pub struct State {
     /// Of its type.
-    pub version: u16,
+    pub tag: String,
+    /// Of its type.
+    pub version: u32,
     /// Its fields. A collection is its header there.
     pub tree: Tree,
     /// The same in CBOR.
@@ -207,17 +211,32 @@ impl State {
     /// [`Error::Invalid`] if it has no field names.
     pub fn decode(value: &[u8]) -> Result<Self, Error> {
         let stored: Tagged = decode(value)?;
-        let cbor = match Layout::detach(&stored).map_err(Error::invalid)? {
-            Some((layout, plain)) => layout.signature().to_cbor(&plain.body).map(Bytes::from),
-            None if encoding::is_named(&stored) => Some(stored.body.clone()),
-            None => values::body::in_body(&stored.body).map(|named| stored.body.slice_ref(named)),
+        let (stored, cbor) = match stored.is::<Register>() {
+            true => registers::untyped(&stored).map_err(Error::invalid)?,
+            false => {
+                let cbor = named(&stored)?;
+                (stored, cbor)
+            }
         };
         let cbor = cbor.ok_or_else(|| {
             Error::invalid("its state was stored without field names: it gets them with its next change")
         })?;
+        let mut state = Self::of(encoding::tag_of(&stored), stored.version.into(), cbor)?;
+        if state.tag == foreign::TAG {
+            state.version = foreign::unwrap(&mut state.tree);
+        }
+        Ok(state)
+    }
+
+    /// A state that its type has written in CBOR.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if it is malformed.
+    pub fn of(tag: &str, version: u32, cbor: Bytes) -> Result<Self, Error> {
         let tree = stored::decode(&cbor).map_err(Error::invalid)?;
         let collections = if Header::may_be_in(&cbor) { Header::all_in(&tree) } else { Vec::new() };
-        Ok(Self { version: stored.version, tree, cbor, collections })
+        Ok(Self { tag: tag.to_owned(), version, tree, cbor, collections })
     }
 
     /// The paths of its collections' fields.
@@ -248,6 +267,15 @@ impl State {
             value: stored::decode(value).map_err(Error::invalid)?,
         }))
     }
+}
+
+/// In CBOR. `None` if it has no field names.
+fn named(stored: &Tagged) -> Result<Option<Bytes>, Error> {
+    Ok(match Layout::detach(stored).map_err(Error::invalid)? {
+        Some((layout, plain)) => layout.signature().to_cbor(&plain.body).map(Bytes::from),
+        None if encoding::is_named(stored) => Some(stored.body.clone()),
+        None => values::body::in_body(&stored.body).map(|named| stored.body.slice_ref(named)),
+    })
 }
 
 fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Error> {

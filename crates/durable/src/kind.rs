@@ -11,8 +11,9 @@ use genserver::{GenServer, JsonError, JsonFailure, JsonRequest, Resources, Syste
 use netkernel::BoxFuture;
 use serde::Serialize;
 use values::cbor::Ignored;
+use values::signature::Structure;
 
-pub(crate) use self::any::{AnyKind, decode};
+pub(crate) use self::any::{AnyKind, TypedHeaders, decode};
 use self::any::{Untyped, decode_whole};
 use crate::client::TIMEOUT_MAX;
 use crate::format::encoding::trust::Trust;
@@ -148,6 +149,7 @@ impl<S: GenServer + Wire> Kind<S> {
         let read: Reader<S> =
             |system, state| decode_whole::<Old>(system, state).map(|old| (old.into(), Ignored::default()));
         self.untyped.readers.insert((Old::TAG, Old::VERSION), self.readers.len());
+        self.untyped.older.push((Old::VERSION, Structure::of::<Old>));
         self.readers.push(read);
         self
     }

@@ -142,7 +142,7 @@ pub(crate) fn without_variant(expected: &str) -> &str {
 pub(crate) const SOCKET_V6: (&str, &str) = ("SocketAddr", "V6");
 
 /// The name of the struct, and of its field, as which `serde_json` writes a `RawValue`.
-pub(crate) const RAW_JSON: &str = "$serde_json::private::RawValue";
+pub const RAW_JSON: &str = "$serde_json::private::RawValue";
 
 /// Whether this visitor reads a `Decimal`. The compiler folds this where the name is a constant.
 #[inline]

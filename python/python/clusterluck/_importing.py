@@ -1,4 +1,4 @@
-"""Describes a durable kind for an import, and reads its rows. `import/foreign.rs` has the requests."""
+"""Describes a durable kind for an import or an export, and reads its rows. `import/foreign.rs` has the requests."""
 
 import enum
 from collections.abc import Mapping, Sequence
@@ -9,7 +9,7 @@ from typing import Any, get_args, get_origin, is_typeddict
 from uuid import UUID
 
 from clusterluck import _models, _ordering, _state, _types, _values
-from clusterluck._collections import Log
+from clusterluck._collections import Log, Map
 from clusterluck._handlers import Refused
 from clusterluck._hosting import HostedKind
 from clusterluck._quoting import shorten
@@ -24,17 +24,30 @@ _SCALARS: dict[Any, object] = {
     int: {"Integer": {"min": -(2**127), "max": 2**128 - 1}},
     float: "F64",
     Decimal: "Decimal",
-    bytes: "Bytes",
+    bytes: {"List": {"Integer": {"min": 0, "max": 255}}},
     datetime: {"Time": "LocalOrInstant"},
     date: {"Time": "Date"},
     **dict.fromkeys((str, UUID, time, timedelta), "Text"),
 }
 
+_TIMES_OF_PYDANTIC = {
+    "AwareDatetime": "Instant",
+    "NaiveDatetime": "Local",
+    "PastDatetime": "LocalOrInstant",
+    "FutureDatetime": "LocalOrInstant",
+    "PastDate": "Date",
+    "FutureDate": "Date",
+}
+"""At run time these classes are no subclasses of `datetime` or `date`."""
+
 
 def answer(kind: HostedKind, request: dict[str, Any]) -> object:
     """The reply to a request of the store."""
     if "read" in request:
-        return [_read(kind.state, **given) for given in request["read"]]
+        states, is_stored = request["read"]["states"], request["read"]["is_stored"]
+        return [_read(kind.state, is_stored, **given) for given in states]
+    if "read_rows" in request:
+        return _read_rows(kind.state, **request["read_rows"])
     return _describe(kind, request["describe"])
 
 
@@ -51,7 +64,11 @@ def _describe(kind: HostedKind, tag: str | None) -> object:
     for name, hint in state.collections.items():
         key, value = (_structure(of, ()) for of in _row_types(hint))
         collections.append({"field": name, "is_log": _is_log(hint), "key": key, "value": value})
-    return target | {"structure": _structure(state.of, ()), "collections": collections}
+    written = {
+        "fields": [_models.keys(state.of, name)[0] for name in state.fields],
+        "older": [(version, "Any") for version in state.upgrades],
+    }
+    return target | {"structure": _structure(state.of, ()), "collections": collections, "written": written}
 
 
 def _structure(hint: Any, within: tuple[Any, ...]) -> object:
@@ -66,6 +83,8 @@ def _structure(hint: Any, within: tuple[Any, ...]) -> object:
         return "Any"
     if origin in _SCALARS:
         return _SCALARS[origin]
+    if origin.__module__ == "pydantic.types" and origin.__name__ in _TIMES_OF_PYDANTIC:
+        return {"Time": _TIMES_OF_PYDANTIC[origin.__name__]}
     if issubclass(origin, enum.Enum):
         names = [member.value for member in origin]
         is_text = all(isinstance(name, str) for name in names)
@@ -85,47 +104,83 @@ def _structure(hint: Any, within: tuple[Any, ...]) -> object:
     return {"List": parts[0]} if issubclass(origin, Sequence | AbstractSet) and len(parts) == 1 else "Any"
 
 
-def _read(of: StateClass, version: int | None, state: str, elements: list[list[str]]) -> object:
+def _read(of: StateClass, is_stored: bool, version: int | None, state: str, elements: list[list[str]]) -> object:
     """A state and its rows as a turn would store them, or why they do not fit."""
     place = None
     try:
-        stored, rows = _read_state(of, version or of.version, state), []
+        stored, rows = _read_state(of, version or of.version, state, is_stored), []
         for place, (field, key, value) in enumerate(elements):  # noqa: B007 - an error names it
-            rows.append(_read_row(of.collections[field], key, value))
+            key_type, value_type = _row_types(of.collections[field])
+            read_key = _read_value(_values.load(key), key_type, "it.entry", False)
+            rows.append([_ordering.dump(read_key), _read_row(value, value_type, False)])
     # A `__post_init__` or a validator may raise anything.
     except Exception as error:
         return {"Err": {"element": place, "reason": _reason(error)}}
     return {"Ok": [stored, rows]}
 
 
-def _read_state(of: StateClass, version: int, text: str) -> str:
+def _read_rows(of: StateClass, field: str, values: list[str], is_stored: bool) -> list[object]:
+    """Each value of a collection as a turn would store it, or why it does not fit."""
+    if field not in of.collections:
+        raise Refused(f"{of.of.__name__} has no collection `{shorten(field)}`")
+    _, value_type = _row_types(of.collections[field])
+    replies: list[object] = []
+    for value in values:
+        try:
+            replies.append({"Ok": _read_row(value, value_type, is_stored)})
+        except Exception as error:
+            replies.append({"Err": {"element": None, "reason": _reason(error)}})
+    return replies
+
+
+def _read_state(of: StateClass, version: int, text: str, is_stored: bool) -> str:
     fields = _values.load(text)
     if not isinstance(fields, dict):
         raise ValueError(f"expected the fields of {of.of.__name__}")
     if version > of.version or not all(old in of.upgrades for old in range(version, of.version)):
         raise ValueError(f"`$version`: {of.of.__name__} has version {of.version}, and no upgrade from {version}")
-    headers = {name: fields.pop(name, None) or _empty_header(hint) for name, hint in of.collections.items()}
-    for name, hint in of.collections.items():
-        if not isinstance(headers[name], dict) or headers[name].keys() != _empty_header(hint).keys():
-            raise ValueError(f"`{name}`: it is a {_types.origin(hint).__name__}: give its rows with --rows")
-    collections = {name: _types.origin(hint)() for name, hint in of.collections.items()}
-    fields |= collections
+    given = _take_collections(of, fields, is_current=version == of.version)
     for old in range(version, of.version):
-        fields = collections | of.upgrades[old](fields)
-    with _values.strictly():
-        server = _values.read(fields, of.of)
-    for name in of.indexed:
+        fields = of.upgrades[old](fields)
+    # An upgrade that does not mention a collection keeps it.
+    left = {name: each for name, (each, _) in given.items() if not any(each is value for value in fields.values())}
+    fields, headers = left | fields, {}
+    for name, hint in of.collections.items():
+        if fields.get(name) is None:
+            fields[name] = _types.origin(hint)()
+        if not isinstance(fields[name], _types.origin(hint)):
+            raise ValueError(f"`{name}`: it is a {_types.origin(hint).__name__}: give its rows with --rows")
+        headers[name] = next((header for each, header in given.values() if each is fields[name]), _empty_header(hint))
+    if is_stored or version < of.version:
+        fields = {name: value for name, value in fields.items() if name in headers or not isinstance(value, Log | Map)}
+    server = _read_value(fields, of.of, "it", is_stored)
+    for name in () if is_stored else of.indexed:
         _ordering.sortable(getattr(server, name))
     plain = _values.load(_values.dump_with(server, {}, of.collections))
     return _values.dump(({} if of.version == 1 else {"$version": of.version}) | plain | headers)
 
 
-def _read_row(hint: Any, key: str, value: str) -> list[str]:
-    key_type, value_type = _row_types(hint)
+def _take_collections(of: StateClass, fields: dict[str, Any], *, is_current: bool) -> dict[str, tuple[object, object]]:
+    """Replaces each header with a collection, so that an upgrade can move it. Returns both by their field."""
+    given: dict[str, tuple[object, object]] = {}
+    for name, header in fields.items():
+        is_data = is_current and name in of.fields and name not in of.collections
+        if not is_data and isinstance(header, dict) and header.keys() in ({"$log"}, {"$map"}):
+            given[name] = (Log() if "$log" in header else Map(), header)
+    fields |= {name: collection for name, (collection, _) in given.items()}
+    return given
+
+
+def _read_row(text: str, of: Any, is_stored: bool) -> str:
+    return _state.dump_row(_read_value(_values.load(text), of, "it", is_stored), of, "it")
+
+
+def _read_value(plain: Any, of: Any, at: str, is_stored: bool) -> Any:
+    """Only a stored value may have fields that its class lacks."""
+    if is_stored:
+        return _values.read_partly(plain, of, at)[0]
     with _values.strictly():
-        read_key = _values.read(_values.load(key), key_type, "it.entry")
-        read_value = _values.read(_values.load(value), value_type)
-    return [_ordering.dump(read_key), _state.dump_row(read_value, value_type, "it")]
+        return _values.read(plain, of, at)
 
 
 def _reason(error: Exception) -> str:

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 pub(crate) mod cursor;
 pub(crate) mod encoding;
+pub(crate) mod given;
 pub(crate) mod import;
 pub(crate) mod refusals;
 pub(crate) mod registers;

@@ -3,6 +3,8 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use genserver::{System, Tagged};
 use keyed::Key;
 use netkernel::Responder;
 use shards::{Broken, encode};
@@ -11,11 +13,13 @@ use values::signature::Structure;
 use values::stored::{self, Tree};
 
 use super::foreign::Foreign;
-use super::{CollectionTarget, Target, importable};
+use super::{CollectionTarget, Target, Written, registers};
 use crate::collections::Source;
+use crate::collections::row_type::RowType;
 use crate::effects::Effects;
 use crate::error::Error;
 use crate::format::encoding::ordered;
+use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::collections::Header;
 use crate::format::wire;
 use crate::kind::AnyKind;
@@ -28,11 +32,13 @@ pub(crate) async fn describe(
     responder: Responder,
 ) -> Result<(), Broken> {
     let json = async {
-        let kind = importable(&leader, key.kind(), method.is_none())?;
-        if let Some(foreign) = Foreign::of(&*kind) {
-            return foreign.describe(method.as_deref()).await;
-        }
-        serde_json::to_string(&target(&leader, &*kind, &key, method.as_deref())?).map_err(Error::invalid)
+        let (kind, method) = (leader.node.kind(key.kind())?, method.as_deref());
+        let target = match Foreign::of(&*kind) {
+            _ if key.kind().starts_with(KIND_PREFIX) => registers::target(&leader.node, key.kind(), method)?,
+            Some(foreign) => Some(foreign.describe(&*kind, method).await?),
+            None => Some(target(&leader, &*kind, &key, method)?),
+        };
+        serde_json::to_string(&target).map_err(Error::invalid)
     };
     wire::reply(json.await.map(|json| encode(&json))).send(responder);
     Ok(())
@@ -63,24 +69,58 @@ fn target(
     method: Option<&str>,
 ) -> Result<Target, Error> {
     let (system, version) = (&leader.node.system, kind.version().into());
-    let (mut server, source) = idle_server(leader, kind, key)?;
     if let Some(method) = method {
-        let (structure, is_cast) = server.describe(method)?;
-        return Ok(Target { structure, version, collections: Vec::new(), is_cast });
+        let (structure, is_cast) = idle_server(leader, kind, key)?.0.describe(method)?;
+        return Ok(Target { structure, version, collections: Vec::new(), is_cast, written: None });
     }
-    // Only a collection that was decoded knows its type, and only the encoding has its path. An id links the two.
-    let (mut first, _) = server.encode(system, &source, Some(Form::Readable))?;
-    let mut tree: Tree = stored::decode(&first.body).map_err(Error::invalid)?;
-    let last_id = Cell::new(0);
-    Header::renumber(&mut tree, &|_| last_id.replace(last_id.get() + 1) + 1);
-    first.body = ordered::joined(Form::of(&first.body).mark(), &tree.encode());
-    let (_, _, types) =
-        kind.rewrite_with_collections(system, &first, Form::Readable).map_err(Error::invalid)?;
-    let collection = |(field, header): (String, Header)| {
-        let of = types.iter().find(|(typed, _)| *typed == header).and_then(|(_, name)| kind.row_type(name));
+    let first = first_state(leader, kind, key)?;
+    let fields = match stored::decode(&first).map_err(Error::invalid)? {
+        Tree::Map(fields) => fields.iter().map(|(name, _)| name.name()).collect(),
+        _ => Vec::new(),
+    };
+    Ok(Target {
+        structure: system.scope(|| kind.structure()),
+        version,
+        collections: collections(system, kind, &first).map_err(Error::invalid)?,
+        is_cast: false,
+        written: Some(Written { tag: kind.tag().to_owned(), fields, older: system.scope(|| kind.older()) }),
+    })
+}
+
+/// In CBOR.
+pub(super) fn first_state(leader: &Arc<Leader>, kind: &dyn AnyKind, key: &Key) -> Result<Bytes, Error> {
+    let (mut server, source) = idle_server(leader, kind, key)?;
+    Ok(server.encode(&leader.node.system, &source, Some(Form::Readable))?.0.body)
+}
+
+/// Those of a state of the current version, in CBOR.
+pub(super) fn collections(
+    system: &System,
+    kind: &dyn AnyKind,
+    state: &[u8],
+) -> Result<Vec<CollectionTarget>, String> {
+    let describe = |(field, header, of): (String, Header, Option<RowType>)| {
         let [key, value] = of.map_or([Structure::Any, Structure::Any], |of| system.scope(of.structures));
         CollectionTarget { field, is_log: matches!(header, Header::Log { .. }), key, value }
     };
-    let collections = Header::all_in(&tree).into_iter().map(collection).collect();
-    Ok(Target { structure: system.scope(|| kind.structure()), version, collections, is_cast: false })
+    Ok(row_types(system, kind, state)?.into_iter().map(describe).collect())
+}
+
+/// The path, the header and the type of each collection of such a state.
+pub(super) fn row_types(
+    system: &System,
+    kind: &dyn AnyKind,
+    state: &[u8],
+) -> Result<Vec<(String, Header, Option<RowType>)>, String> {
+    // Only a collection that was decoded knows its type, and only the encoding has its path. An id links the two.
+    let mut tree: Tree = stored::decode(state)?;
+    let last_id = Cell::new(0);
+    Header::renumber(&mut tree, &|_| last_id.replace(last_id.get() + 1) + 1);
+    let numbered: Tagged = kind.tagged(None, ordered::joined(Form::of(state).mark(), &tree.encode()))?;
+    let (_, _, types) = kind.rewrite_with_collections(system, &numbered, Form::Readable)?;
+    let typed = |(field, header): (String, Header)| {
+        let of = types.iter().find(|(typed, _)| *typed == header).and_then(|(_, name)| kind.row_type(name));
+        (field, header, of)
+    };
+    Ok(Header::all_in(&tree).into_iter().map(typed).collect())
 }

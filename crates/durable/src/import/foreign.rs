@@ -1,19 +1,22 @@
-//! Imports into a kind whose types are in another language. That language answers two requests, in JSON:
+//! Imports into a kind whose types are in another language. That language answers these requests, in JSON:
 //!
 //! | request | reply |
 //! |---|---|
 //! | `{"describe": method or null}` | a [`Target`](super::Target) |
-//! | `{"read": [{"version", "state", "elements": [[field, key, value]]}]}` | for each state `{"Ok": [state, [[key, value]]]}` as they are stored, or `{"Err": {"element", "reason"}}` |
+//! | `{"read": {"states": [{"version", "state", "elements": [[field, key, value]]}], "is_stored"}}` | for each state `{"Ok": [state, [[key, value]]]}` as they are stored, or `{"Err": {"element", "reason"}}` |
+//! | `{"read_rows": {"field", "values", "is_stored"}}` | for each value `{"Ok": value}`, or such an `Err` |
 //!
-//! States, keys and values are texts of JSON.
+//! States, keys and values are texts of JSON. Only a stored one may have fields that its class lacks.
 
 use bytes::Bytes;
 use genserver::{GenServer, JsonFailure, Wire};
 use netkernel::BoxFuture;
 use serde::Serialize;
-use values::stored::{self, Tree};
+use serde::de::DeserializeOwned;
+use values::assumptions::RAW_JSON;
+use values::stored::{self, Tree, Value};
 
-use super::{ImportRow, Rejection};
+use super::{ImportRow, Rejection, Target};
 use crate::error::Error;
 use crate::format::rows::collections::Header;
 use crate::kind::{AnyKind, Kind};
@@ -27,7 +30,8 @@ type Ask = dyn Fn(String) -> BoxFuture<'static, Result<String, JsonFailure>> + S
 #[serde(rename_all = "snake_case")]
 enum Request<'a> {
     Describe(Option<&'a str>),
-    Read(Vec<Given>),
+    Read { states: Vec<Given>, is_stored: bool },
+    ReadRows { field: &'a str, values: Vec<String>, is_stored: bool },
 }
 
 #[derive(Serialize)]
@@ -56,22 +60,110 @@ impl Foreign {
         kind.options().resources.get()
     }
 
-    pub(super) async fn describe(&self, method: Option<&str>) -> Result<String, Error> {
-        self.ask(&Request::Describe(method)).await
+    pub(super) async fn describe(&self, kind: &dyn AnyKind, method: Option<&str>) -> Result<Target, Error> {
+        let mut target: Target = self.ask(&Request::Describe(method)).await?;
+        if let Some(written) = &mut target.written {
+            kind.tag().clone_into(&mut written.tag);
+        }
+        Ok(target)
     }
 
     /// The rows with their values as that language stores them.
     pub(super) async fn read(&self, rows: &[ImportRow]) -> Result<Vec<Result<ImportRow, Rejection>>, Error> {
-        let request =
-            Request::Read(rows.iter().map(given).collect::<Result<_, _>>().map_err(Error::invalid)?);
-        let reply = serde_json::from_str::<Vec<Result<Read, Rejection>>>(&self.ask(&request).await?);
-        let reply = reply.ok().filter(|reply| reply.len() == rows.len()).ok_or(Error::UnreadableReply)?;
+        let states = rows.iter().map(given).collect::<Result<_, _>>().map_err(Error::invalid)?;
+        let reply = self.ask_each::<Read>(&Request::Read { states, is_stored: false }, rows.len()).await?;
         Ok(rows.iter().zip(reply).map(|(row, read)| Ok(replaced(row, read?)?)).collect())
     }
 
-    async fn ask(&self, request: &Request<'_>) -> Result<String, Error> {
-        (self.0)(serde_json::to_string(request).map_err(Error::invalid)?).await.map_err(Error::invalid)
+    /// What the class writes for some states, each of which has a version.
+    pub(super) async fn try_states(
+        &self,
+        states: Vec<Result<(Option<u32>, Tree), Rejection>>,
+        is_stored: bool,
+    ) -> Result<Vec<Result<Bytes, Rejection>>, Error> {
+        let given = |(version, state): &(Option<u32>, Tree)| Given {
+            version: *version,
+            state: state.to_string(),
+            elements: Vec::new(),
+        };
+        let given = Vec::from_iter(states.iter().flatten().map(given));
+        let count = given.len();
+        let mut replies =
+            self.ask_each::<Read>(&Request::Read { states: given, is_stored }, count).await?.into_iter();
+        let written = |state: Result<_, Rejection>| {
+            let (json, _) = state.and_then(|_| replies.next().expect("it has answered for each state"))?;
+            let mut state = of_json(json);
+            unwrap(&mut state);
+            Ok(state.encode())
+        };
+        Ok(states.into_iter().map(written).collect())
     }
+
+    /// The same for some values of a collection.
+    pub(super) async fn try_rows(
+        &self,
+        field: &str,
+        rows: &[ImportRow],
+        is_stored: bool,
+    ) -> Result<Vec<Result<Bytes, Rejection>>, Error> {
+        let values = rows.iter().map(|row| stored::decode::<Tree>(&row.value).map(|tree| tree.to_string()));
+        let values = values.collect::<Result<_, _>>().map_err(Error::invalid)?;
+        let reply = self.ask_each(&Request::ReadRows { field, values, is_stored }, rows.len()).await?;
+        Ok(reply.into_iter().map(|json| Ok(of_json(json?).encode())).collect())
+    }
+
+    async fn ask_each<T: DeserializeOwned>(
+        &self,
+        request: &Request<'_>,
+        count: usize,
+    ) -> Result<Vec<Result<T, Rejection>>, Error> {
+        let reply: Vec<_> = self.ask(request).await?;
+        if reply.len() == count { Ok(reply) } else { Err(Error::UnreadableReply) }
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, request: &Request<'_>) -> Result<T, Error> {
+        let request = serde_json::to_string(request).map_err(Error::invalid)?;
+        let reply = (self.0)(request).await.map_err(Error::invalid)?;
+        serde_json::from_str(&reply).map_err(|_| Error::UnreadableReply)
+    }
+}
+
+/// Takes the version of its class from a stored state of Python, and restores the fields that it has as texts of JSON.
+pub(crate) fn unwrap(state: &mut Tree) -> u32 {
+    let Tree::Map(fields) = state else { return 1 };
+    let mut version = 1;
+    fields.retain_mut(|(name, value)| {
+        let Tree::Text(name) = name else { return true };
+        match (name.strip_prefix(AS_TEXT), &mut *value) {
+            (Some(own), Tree::Text(json)) => {
+                *value = raw(std::mem::take(json));
+                *name = own.to_owned();
+            }
+            (None, Tree::Unsigned(number)) if name == VERSION => {
+                version = u32::try_from(*number).unwrap_or(u32::MAX);
+                return false;
+            }
+            _ => {}
+        }
+        true
+    });
+    version
+}
+
+/// Like [`unwrap`], from CBOR.
+pub(super) fn unwrapped(state: &[u8]) -> Result<(Option<u32>, Tree), Rejection> {
+    let mut tree = stored::decode(state)?;
+    Ok((Some(unwrap(&mut tree)), tree))
+}
+
+/// What CBOR cannot hold exactly stays a text of JSON.
+pub(super) fn of_json(json: String) -> Tree {
+    let cbor = Value::parse_exact(&json).ok().and_then(|value| stored::encode(&value).ok());
+    cbor.and_then(|cbor| stored::decode(&cbor).ok()).unwrap_or_else(|| raw(json))
+}
+
+fn raw(json: String) -> Tree {
+    Tree::Map(vec![(Tree::Text(RAW_JSON.to_owned()), Tree::Text(json))])
 }
 
 fn given(row: &ImportRow) -> Result<Given, String> {
@@ -89,7 +181,7 @@ fn given(row: &ImportRow) -> Result<Given, String> {
 
 fn replaced(row: &ImportRow, (state, elements): Read) -> Result<ImportRow, String> {
     let cbor = |json: &str| -> Result<Bytes, String> {
-        stored::encode(&stored::Value::parse_exact(json).map_err(|error| error.to_string())?)
+        stored::encode(&Value::parse_exact(json).map_err(|error| error.to_string())?)
     };
     let element = |((id, ..), (key, value)): (&(u16, Bytes, Bytes), (String, String))| {
         Ok((*id, cbor(&key)?, cbor(&value)?))
@@ -97,3 +189,10 @@ fn replaced(row: &ImportRow, (state, elements): Read) -> Result<ImportRow, Strin
     let elements = row.elements.iter().zip(elements).map(element).collect::<Result<_, String>>()?;
     Ok(ImportRow { version: None, value: cbor(&state)?, elements, ..row.clone() })
 }
+
+/// The tag of a state of Python.
+pub(crate) const TAG: &str = "python";
+/// The field that has the version of its class, unless that is 1.
+const VERSION: &str = "$version";
+/// Before the name of a field that is stored as its JSON text.
+const AS_TEXT: &str = "$json:";

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use genserver::{JsonRequest, System, Tagged};
+use genserver::{JsonError, JsonRequest, System, Tagged};
 use keyed::Key;
 use netkernel::input::quote::shortened;
 use values::cbor::Form;
@@ -13,12 +13,13 @@ use values::stored::{self, Tree, Value, forms};
 use super::describe::idle_server;
 use super::foreign::Foreign;
 use super::{ImportRow, Rejection};
-use crate::collections::row_type::{RowType, no_unknown_field};
+use crate::collections::row_type::RowType;
 use crate::error::Error;
+use crate::format::given::no_unknown_field;
 use crate::format::rows::collections::Header;
 use crate::format::rows::transactions::Values;
 use crate::format::wire::{TURN_BYTES_MAX, tagged};
-use crate::kind::AnyKind;
+use crate::kind::{AnyKind, TypedHeaders};
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::server::contain;
@@ -27,10 +28,26 @@ use crate::server::contain;
 pub(super) struct Imported {
     pub(super) state: Tagged,
     pub(super) indexed: Values,
-    /// The id of a collection, an ordered key and a value.
-    pub(super) elements: Vec<(u64, Bytes, Bytes)>,
+    pub(super) elements: Vec<Element>,
     /// Whether any of its collections has an id.
     pub(super) has_rows: bool,
+}
+
+pub(super) struct Element {
+    /// Of its collection.
+    pub(super) id: u64,
+    /// In its ordered form.
+    pub(super) key: Bytes,
+    pub(super) value: Bytes,
+    pub(super) of: RowType,
+}
+
+impl Imported {
+    /// Of its state and its values in the indexes.
+    pub(super) fn bytes(&self) -> usize {
+        let indexed = self.indexed.iter().flat_map(|(_, values)| values);
+        self.state.body.len() + indexed.map(|value| value.len() + INDEX_ENTRY_BYTES).sum::<usize>()
+    }
 }
 
 pub(super) async fn states(
@@ -53,6 +70,21 @@ pub(super) async fn states(
     Ok(states)
 }
 
+/// The state of a row with its tag, what its type writes for it, and its collections.
+pub(super) fn given_state(
+    system: &System,
+    kind: &dyn AnyKind,
+    row: &ImportRow,
+) -> Result<(Tagged, Bytes, TypedHeaders), String> {
+    let given = kind.tagged(row.version, row.value.clone())?;
+    let (readable, ignored, collections) = kind.rewrite_with_collections(system, &given, Form::Readable)?;
+    let rewrite = |body: &[u8], form| {
+        kind.rewrite(system, &Tagged { body: Bytes::copy_from_slice(body), ..given.clone() }, form)
+    };
+    no_unknown_field(&ignored, &row.value, &rewrite)?;
+    Ok((given, readable, collections))
+}
+
 struct Reader<'a> {
     system: &'a System,
     kind: &'a dyn AnyKind,
@@ -64,10 +96,7 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn read(&mut self, row: &ImportRow) -> Result<Imported, Rejection> {
         let (system, kind) = (self.system, self.kind);
-        let given = kind.tagged(row.version, row.value.clone())?;
-        let (readable, ignored, collections) =
-            kind.rewrite_with_collections(system, &given, Form::Readable)?;
-        no_unknown_field(&ignored, &row.value, &readable)?;
+        let (given, readable, collections) = given_state(system, kind, row)?;
         let mut state = kind.tagged(None, readable)?;
         let mut examined = kind.examine(system, &state);
         if !examined
@@ -91,11 +120,11 @@ impl Reader<'_> {
         let (mut elements, mut seen) = (Vec::new(), BTreeSet::new());
         for (place, element) in (0..).zip(&row.elements) {
             let rejected = |reason| Rejection { element: Some(place), reason };
-            let (id, key, value) = self.element(&collections, element).map_err(rejected)?;
-            if !seen.insert((id, key.clone())) {
+            let element = self.element(&collections, element).map_err(rejected)?;
+            if !seen.insert((element.id, element.key.clone())) {
                 return Err(rejected("another row has the same `entry` in another spelling".to_owned()));
             }
-            elements.push((id, key, value));
+            elements.push(element);
         }
         let has_rows = collections.iter().any(|(header, _)| header.id() > 0);
         Ok(Imported { state, indexed, elements, has_rows })
@@ -105,7 +134,7 @@ impl Reader<'_> {
         &mut self,
         collections: &[(Header, &'static str)],
         (id, key, value): &(u16, Bytes, Bytes),
-    ) -> Result<(u64, Bytes, Bytes), String> {
+    ) -> Result<Element, String> {
         let id = u64::from(*id);
         let collection = collections.iter().find(|(header, _)| id > 0 && header.id() == id);
         let &(_, name) = collection.ok_or("the state has no such collection")?;
@@ -113,16 +142,14 @@ impl Reader<'_> {
             true => Some(RowType::of::<Value, Value>()),
             false => *self.types.entry(name).or_insert_with(|| self.kind.row_type(name)),
         };
-        let of = of.ok_or(
-            "the type of this collection is unknown: derive `Wire` for each struct that contains it",
-        )?;
+        let of = of.ok_or(UNKNOWN_ROWS)?;
         let read = || -> Result<_, String> {
             let key = (of.key)(key).map_err(|reason| format!("`entry`: {reason}"))?;
             Ok((key, (of.value)(value)?))
         };
         let (key, value) = contain(|| self.system.scope(read)).map_err(|_| "decoding it panicked")??;
         check_size(value.len(), || None)?;
-        Ok((id, key, value))
+        Ok(Element { id, key, value, of })
     }
 }
 
@@ -144,15 +171,9 @@ fn is_sound(header: Header, ids: u16) -> bool {
     }
 }
 
-/// The message of a call. Each argument has a line of its own, so the position in an error shows which one is at fault.
+/// The message of a call.
 pub(super) fn message(method: &str, row: &ImportRow) -> Result<JsonRequest, Rejection> {
-    let text = match stored::decode(&row.value)? {
-        Tree::Map(arguments) => {
-            let line = |(name, value): &(Tree, Tree)| format!("\n{}:{value}", Tree::Text(name.name()));
-            format!("{{{}\n}}", Vec::from_iter(arguments.iter().map(line)).join(","))
-        }
-        other => other.to_string(),
-    };
+    let text = stored::decode::<Tree>(&row.value)?.to_string();
     Ok(JsonRequest { tag: method.to_owned(), version: None, text: text + JsonRequest::STRICT })
 }
 
@@ -181,22 +202,24 @@ pub(super) async fn check_calls(
             Some(check) => check.await,
             None => server.check_json(&message, is_cast),
         };
-        checked.push(result.map_err(|error| with_argument(&request.text, &error.to_string()).into()));
+        checked.push(result.map_err(|error| reason(&error).into()));
     }
     Ok(checked)
 }
 
-/// Replaces the position in an error about a [`message`] with the name of its argument.
-fn with_argument(text: &str, error: &str) -> String {
-    let Some((reason, position)) = error.rsplit_once(" at line ") else { return shortened(error) };
-    let reason = reason.split_once(" cannot be read: ").map_or(reason, |(_, reason)| reason);
-    let number = position.split(' ').next().and_then(|number| number.parse::<usize>().ok());
-    let line = number.and_then(|number| text.lines().nth(number.checked_sub(1)?));
-    match line.and_then(|line| line.strip_prefix('"')?.split_once('"')) {
-        Some((name, _)) => shortened(&format!("`{name}`: {reason}")),
-        None => shortened(reason),
+/// Without a position, which is one in the message and not in the file.
+fn reason(error: &JsonError) -> String {
+    match error {
+        JsonError::Unreadable { reason, .. } => {
+            shortened(reason.rsplit_once(" at line ").map_or(reason, |(reason, _)| reason))
+        }
+        other => shortened(&other.to_string()),
     }
 }
 
+pub(super) const UNKNOWN_ROWS: &str =
+    "the type of this collection is unknown: derive `Wire` for each struct that contains it";
+/// What an entry of an index takes besides its value: it has its key twice.
+const INDEX_ENTRY_BYTES: usize = 256;
 /// What a turn writes besides a value: the row's key, and a receipt.
 const ROW_BYTES: usize = 2 << 10;

@@ -1,37 +1,25 @@
 //! Commits the rows of an import, each at most once.
 //!
-//! A new key without rows is written at once, as an expired one is deleted: it has no task that could know its state. Any other row
-//! goes through its key's mailbox, as a put-back or a call. An insertion is repeatable by itself, and the others leave a receipt.
-
-use std::sync::Arc;
+//! A new key without rows is [inserted](super::inserting) at once. Any other row goes through its key's mailbox, as a put-back or a
+//! call, and leaves a receipt of its own.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use genserver::{JsonFailure, JsonRequest, Tagged};
 use keyed::Key;
+use netkernel::host;
 use netkernel::input::quote::shortened;
-use netkernel::{Responder, host};
 use shards::encode;
 
+use super::inserting::{Inserted, New};
 use super::reading::Imported;
-use super::{ImportRow, Outcome, Rejection, Stop};
+use super::{ImportRow, Outcome, Rejection, Shard, Stop};
 use crate::error::Error;
 use crate::format::encoding::ordered;
 use crate::format::refusals::Refusals;
-use crate::format::rows::transactions::{StateFate, TurnRecord};
-use crate::format::rows::{self, Expiring, turns};
+use crate::format::rows::{self, turns};
 use crate::format::wire::{Call, Identity, PutBack, Reply, tagged};
-use crate::kind::AnyKind;
 use crate::leader::mailbox::{self, Job};
-use crate::leader::{Cached, Leader, State};
-use crate::schedule;
-
-/// Where a batch is executed.
-pub(super) struct Shard<'a> {
-    pub(super) leader: &'a Arc<Leader>,
-    pub(super) kind: &'a dyn AnyKind,
-    pub(super) responder: &'a Responder,
-}
 
 impl Shard<'_> {
     pub(super) async fn store_all(
@@ -49,20 +37,33 @@ impl Shard<'_> {
             read.extend(keys.iter().map(rows::indexes::of_key));
         }
         self.leader.prefetch(read).await?;
-        let (mut outcomes, mut put_backs) = (Vec::with_capacity(keys.len()), Vec::new());
-        for (place, state) in states.into_iter().enumerate() {
+        let mut outcomes = vec![Outcome::Stored; keys.len()];
+        let (mut places, mut plain, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        for (place, state) in states.iter().enumerate() {
             let (key, row) = (&keys[place], &rows[place]);
-            let outcome = match &state {
-                Err(rejection) => Some(Outcome::Rejected(rejection.clone())),
-                Ok(state) if replaces || state.has_rows || row.is_partial => None,
-                Ok(state) => self.insert(key, state).await?,
-            };
-            if let (None, Ok(state)) = (&outcome, state) {
-                put_backs.push(async move {
-                    Ok::<_, Stop>((place, self.put_back(key, row, state, replaces).await?))
-                });
+            match state {
+                Err(rejection) => outcomes[place] = Outcome::Rejected(rejection.clone()),
+                Ok(state) if replaces || state.has_rows || row.is_partial => {
+                    others.push((place, New { key, row, state }));
+                }
+                Ok(state) => {
+                    places.push(place);
+                    plain.push(New { key, row, state });
+                }
             }
-            outcomes.push(outcome.unwrap_or(Outcome::Stored));
+        }
+        let inserted = self.insert_all(&plain).await?;
+        for ((place, new), inserted) in places.into_iter().zip(plain).zip(inserted) {
+            match inserted {
+                Inserted::Now => {}
+                Inserted::Before => outcomes[place] = Outcome::Repeated,
+                Inserted::Exists => outcomes[place] = self.kept(new.key, new.row, new.state).await?,
+                Inserted::Busy => others.push((place, new)),
+            }
+        }
+        let mut put_backs = Vec::with_capacity(others.len());
+        for (place, new) in others {
+            put_backs.push(async move { Ok::<_, Stop>((place, self.put_back(new, replaces).await?)) });
         }
         let mut put_backs = stream::iter(put_backs).buffer_unordered(STATES_AT_ONCE);
         while let Some((place, outcome)) = put_backs.try_next().await? {
@@ -71,52 +72,8 @@ impl Shard<'_> {
         Ok(outcomes)
     }
 
-    /// `None` if the key has a task or a prepared turn, which may be creating its state.
-    async fn insert(&self, key: &Key, imported: &Imported) -> Result<Option<Outcome>, Stop> {
-        let (leader, row) = (self.leader, turns::state(key.as_str()));
-        tokio::task::coop::consume_budget().await;
-        leader.room().await;
-        let mut record = TurnRecord::default();
-        let life_ms = self.kind.options().delete_after.map(schedule::milliseconds);
-        let expires_ms = life_ms.map(|life_ms| leader.state().gate.time_ms().saturating_add(life_ms / 8));
-        if let Some((used_ms, life_ms)) = expires_ms.zip(life_ms) {
-            record.writes.push((rows::expiry(used_ms.saturating_add(life_ms), &row), Some(Bytes::new())));
-        }
-        record.writes.push((row.clone(), Some(encode(&Expiring { expires_ms, value: &imported.state }))));
-        record.fate = StateFate::Written {
-            is_new: true,
-            version: self.kind.version(),
-            indexed: imported.indexed.clone(),
-        };
-        let read = |state: &State, cached: &Cached<'_>| {
-            Ok((cached.bytes(&row)?.is_some(), record.read_replaced(state, cached, key)?))
-        };
-        let (mut state, (exists, replaced)) = leader.lock_with(read).await?;
-        let state = &mut *state;
-        if state.mailboxes.activity(key).is_some() || state.locks.contains(key) {
-            return Ok(None);
-        }
-        if exists {
-            return Ok(Some(Outcome::Kept));
-        }
-        let (mut writes, mut releases) = (Vec::new(), Vec::new());
-        record.plan_admitted(leader, state, (key, &replaced)).apply(
-            leader,
-            state,
-            (&mut writes, &mut releases),
-        );
-        leader.submit(state, writes, releases);
-        Ok(Some(Outcome::Stored))
-    }
-
-    async fn put_back(
-        &self,
-        key: &Key,
-        row: &ImportRow,
-        state: Imported,
-        replaces: bool,
-    ) -> Result<Outcome, Stop> {
-        let identity = match replaces && !row.is_partial {
+    async fn put_back(&self, New { key, row, state }: New<'_>, replaces: bool) -> Result<Outcome, Stop> {
+        let identity = match !row.is_partial && (replaces || !row.id.is_empty()) {
             true if self.was_applied(key, row).await? => return Ok(Outcome::Repeated),
             true => Identity::Named(row.id.clone()),
             false => Identity::Slot { slot: (host::random(), host::random()), number: 1, is_retry: false },
@@ -124,8 +81,8 @@ impl Shard<'_> {
         let step = PutBack {
             staging: row.staging,
             ids: (1..=row.ids.into()).collect(),
-            rows: state.elements,
-            state: (!row.is_partial).then_some(state.state),
+            rows: state.elements.iter().map(|one| (one.id, one.key.clone(), one.value.clone())).collect(),
+            state: (!row.is_partial).then(|| state.state.clone()),
         };
         let step = tagged(&step);
         let message = Tagged { body: ordered::joined(&step.body, &encode(&!replaces)), ..step };
@@ -134,7 +91,7 @@ impl Shard<'_> {
                 Outcome::Staged(postcard::from_bytes(&reply).map_err(|_| Error::UnreadableReply)?)
             }
             Ok(_) => Outcome::Stored,
-            Err(Error::Conflict { .. }) => Outcome::Kept,
+            Err(Error::Conflict { .. }) => self.kept(key, row, state).await?,
             Err(error) => outcome_of(error),
         })
     }
@@ -189,7 +146,7 @@ impl Shard<'_> {
         })
     }
 
-    async fn was_applied(&self, key: &Key, row: &ImportRow) -> Result<bool, Stop> {
+    pub(super) async fn was_applied(&self, key: &Key, row: &ImportRow) -> Result<bool, Stop> {
         if !(1..=ID_BYTES_MAX).contains(&row.id.len()) {
             return Err(Error::invalid("the id of a row is malformed").into());
         }
@@ -198,7 +155,7 @@ impl Shard<'_> {
     }
 
     /// Passes a call to its key's task. The inner error is about this call alone.
-    async fn send(&self, call: Call) -> Result<Result<Bytes, Error>, Stop> {
+    pub(super) async fn send(&self, call: Call) -> Result<Result<Bytes, Error>, Stop> {
         let admit = |responder| mailbox::admit(self.leader, Job::new(call, &[], responder));
         let reply = netkernel::Call::local(self.responder.remaining(), admit).await;
         match reply.ok().and_then(|reply| postcard::from_bytes(&reply).ok()) {
@@ -215,7 +172,7 @@ impl Shard<'_> {
     }
 }
 
-fn outcome_of(error: Error) -> Outcome {
+pub(super) fn outcome_of(error: Error) -> Outcome {
     match error {
         // An id follows from its row. So this is the same row, with other staged rows or under another build.
         Error::IdempotencyKeyReused => Outcome::Repeated,
@@ -229,7 +186,7 @@ fn rejected(reason: &str) -> Outcome {
 }
 
 /// They run no handler, and share the entries of the log.
-const STATES_AT_ONCE: usize = 256;
+pub(super) const STATES_AT_ONCE: usize = 256;
 /// Few enough that the program's own calls do not wait long behind them.
 const CALLS_AT_ONCE: usize = 64;
 /// As any idempotency key.

@@ -47,7 +47,7 @@ pub(crate) trait AnyKind: Send + Sync {
 
 type Look<'a> = &'a mut dyn FnMut(&dyn State, Ignored);
 type Loaded = (Box<dyn Server>, Ignored);
-type TypedHeaders = Vec<(Header, &'static str)>;
+pub(crate) type TypedHeaders = Vec<(Header, &'static str)>;
 
 /// What a server begins with, besides its state.
 pub(crate) struct Start<'a> {
@@ -69,6 +69,8 @@ pub(crate) struct Untyped {
     pub(super) options: Options,
     /// The position of the reader for each tag and version of a stored state.
     pub(super) readers: BTreeMap<(&'static str, u16), usize>,
+    /// The version and the type of each state that it upgrades.
+    pub(super) older: Vec<(u16, fn() -> Structure)>,
     pub(super) indexes: Vec<(String, Function)>,
     first_state: FirstState,
 }
@@ -81,6 +83,7 @@ impl Untyped {
             version,
             options: Options::new(),
             readers,
+            older: Vec::new(),
             indexes: Vec::new(),
             first_state: FirstState::default(),
         }
@@ -167,6 +170,16 @@ impl dyn AnyKind + '_ {
     /// The version of its state's type.
     pub(crate) fn version(&self) -> u16 {
         self.untyped().version
+    }
+
+    /// The tag of its state's type.
+    pub(crate) fn tag(&self) -> &'static str {
+        self.untyped().tag
+    }
+
+    /// The version and the type of each state that it upgrades.
+    pub(crate) fn older(&self) -> Vec<(u32, Structure)> {
+        self.untyped().older.iter().map(|(version, structure)| ((*version).into(), structure())).collect()
     }
 
     /// The tag of its state's type, unless it reads states with this one.

@@ -166,7 +166,7 @@ impl Tree {
     }
 
     /// The text of a `RawValue`, which serde_json writes as a struct.
-    fn raw_json(&self) -> Option<&RawValue> {
+    pub fn raw_json(&self) -> Option<&RawValue> {
         let Self::Map(entries) = self else { return None };
         let [(Self::Text(name), Self::Text(json))] = &entries[..] else { return None };
         (name == RAW_JSON).then(|| serde_json::from_str(json).ok())?

@@ -22,6 +22,19 @@ pub(crate) struct Receipt {
     pub(crate) reply: Result<Bytes, Error>,
 }
 
+impl Receipt {
+    /// That of some rows of an import, by their marks. It has none of their data.
+    pub(crate) fn of_marks(marks: &[u64]) -> Self {
+        Self { call: 0, reply: Ok(marks.iter().flat_map(|mark| mark.to_le_bytes()).collect()) }
+    }
+
+    /// Reverses [`of_marks`](Self::of_marks). `None` for the receipt of a call.
+    pub(crate) fn marks(&self) -> Option<Vec<u64>> {
+        let (marks, _) = self.reply.as_ref().ok().filter(|_| self.call == 0)?.as_chunks();
+        Some(marks.iter().copied().map(u64::from_le_bytes).collect())
+    }
+}
+
 /// A [`Receipt`] with what follows it in its row.
 #[derive(Debug, Deserialize)]
 pub(crate) struct StoredReceipt {
