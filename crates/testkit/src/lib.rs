@@ -6,6 +6,7 @@
 //! |---|---|
 //! | [`Process`] | a child process: its input, output, log, signals and resource usage |
 //! | [`S3Server`] | a real S3 server on the loopback interface |
+//! | [`Postgres`] | a real PostgreSQL on a Unix socket |
 //! | [`Fleet`] | nodes that keep their ports and data folders across restarts, and the command line that asks them |
 //! | [`Network`] | a network namespace for each host, behind a router that can drop or delay packets |
 //! | [`Port`], [`free_ports`] | ports that no other test uses |
@@ -19,6 +20,8 @@ pub mod corpus;
 mod fleet;
 mod network;
 mod ports;
+#[cfg(unix)]
+mod postgres;
 mod process;
 mod s3;
 mod usage;
@@ -34,6 +37,8 @@ pub use self::asynchronous::{eventually, in_time, until_ok};
 pub use self::fleet::Fleet;
 pub use self::network::{Network, address};
 pub use self::ports::{Port, free_ports};
+#[cfg(unix)]
+pub use self::postgres::Postgres;
 #[cfg(unix)]
 pub use self::process::signal;
 pub use self::process::{Process, output, this_test};

@@ -1,7 +1,6 @@
 //! The mirror, in a real PostgreSQL.
 
 mod earlier;
-mod postgres;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,17 +13,18 @@ use shop::ledger::{Cart, CustomerMethods, ProductMethods};
 use shop::outside::{Outside, Post};
 use shop::provider::Provider;
 use shop::shop::{CUSTOMERS, HISTORY, ORDERS, PRODUCTS, SHIPPED};
-use testkit::{PATIENCE, in_time, until_ok};
+use testkit::{PATIENCE, Postgres, in_time, until_ok};
+use tokio_postgres::Config;
 use warehouse::{Entry, Warehouse, mirrored};
 
 use self::earlier::CustomerMethods as _;
-use self::postgres::Postgres;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn revenue_by_month_follows_the_shop_through_an_outage_deletions_and_late_batches() -> Result<()> {
-    let mut postgres = Postgres::create().await?;
+    let database = tempfile::tempdir()?;
+    let mut postgres = Postgres::create(database.path())?;
     postgres.query(include_str!("../../schema.sql"))?;
-    let warehouse = Warehouse::new(postgres.config());
+    let warehouse = Warehouse::new(Config::new().host_path(database.path()).user(Postgres::USER).clone());
     let folder = tempfile::tempdir()?;
     book_earlier_purchases(folder.path()).await?;
 
@@ -38,7 +38,7 @@ async fn revenue_by_month_follows_the_shop_through_an_outage_deletions_and_late_
     postgres.stop()?;
     assert!(warehouse.apply("purchases", early_batches[0].clone()).await.is_err());
     sell_tea_and_refund_one_order(&node).await?;
-    postgres.start().await?;
+    postgres.start()?;
     expect(&postgres, RECENT, "2|1|9.00").await?;
 
     // A late batch does not bring a deleted customer back.

@@ -1,29 +1,39 @@
-//! A private PostgreSQL, on a Unix socket in a temporary folder.
+//! A private PostgreSQL, on a Unix socket in a folder of the test.
 //!
 //! Its programs come from PATH, or from Debian's package `postgresql`. They refuse to run as root, so root runs them as `nobody`.
 
 use std::os::unix::fs::{MetadataExt, chown};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
 use anyhow::{Context, Result};
-use tempfile::TempDir;
-use testkit::{Process, Signal, output, until_ok};
-use tokio_postgres::Config;
 
-pub(crate) struct Postgres {
+use crate::{PATIENCE, Process, Signal, output, until};
+
+/// A database and its server.
+#[derive(Debug)]
+pub struct Postgres {
     server: Option<Process>,
     programs: PathBuf,
     is_root: bool,
-    folder: TempDir,
+    folder: PathBuf,
 }
 
 impl Postgres {
-    /// Creates a database, and starts its server.
-    pub(crate) async fn create() -> Result<Self> {
-        let folder = tempfile::tempdir()?;
+    /// Its only user, who needs no password.
+    pub const USER: &str = "postgres";
+
+    /// Whether this machine has the programs.
+    #[must_use]
+    pub fn is_installed() -> bool {
+        programs().is_ok()
+    }
+
+    /// Creates a database in an empty folder, which also gets its socket, and starts its server.
+    pub fn create(folder: &Path) -> Result<Self> {
+        let folder = folder.to_owned();
         let is_root = fs::metadata(&folder)?.uid() == 0;
         if is_root {
             chown(&folder, Some(NOBODY), Some(NOBODY))?;
@@ -33,38 +43,40 @@ impl Postgres {
             "-D",
             "data",
             "-U",
-            USER,
+            Self::USER,
             "-A",
             "trust",
             "-E",
             "UTF8",
             "--no-sync",
         ]))?;
-        this.start().await?;
+        this.start()?;
         Ok(this)
     }
 
-    pub(crate) async fn start(&mut self) -> Result<()> {
+    /// Starts the server, and waits until it answers.
+    pub fn start(&mut self) -> Result<()> {
         let mut postgres = self.command("postgres");
         postgres.args(["-D", "data", "-c", "listen_addresses=", "-c", "unix_socket_permissions=0700"]);
-        self.server = Some(Process::silent(postgres.arg("-k").arg(self.folder.path()))?);
-        until_ok(async || self.query("SELECT 1")).await?;
-        Ok(())
+        self.server = Some(Process::silent(postgres.arg("-k").arg(&self.folder))?);
+        until(PATIENCE, || self.query("SELECT 1").map(drop))
     }
 
     /// Stops the server, which closes its connections.
-    pub(crate) fn stop(&mut self) -> Result<()> {
+    pub fn stop(&mut self) -> Result<()> {
         let mut server = self.server.take().context("it is not running")?;
         server.signal(Signal::INT)?;
         server.wait()
     }
 
-    pub(crate) fn config(&self) -> Config {
-        Config::new().host_path(self.folder.path()).user(USER).clone()
+    /// The path of its `psql`.
+    #[must_use]
+    pub fn psql(&self) -> PathBuf {
+        self.programs.join("psql")
     }
 
     /// The rows of a result, with `|` between their columns.
-    pub(crate) fn query(&self, sql: &str) -> Result<String> {
+    pub fn query(&self, sql: &str) -> Result<String> {
         let mut psql = self.command("psql");
         psql.args(["--no-psqlrc", "--tuples-only", "--no-align", "--command", sql]);
         Ok(output(&mut psql)?.trim().to_owned())
@@ -73,7 +85,7 @@ impl Postgres {
     /// The user's environment is left out, because it could name another server.
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new(self.programs.join(program));
-        command.current_dir(&self.folder).env_clear().env("PGHOST", self.folder.path()).env("PGUSER", USER);
+        command.current_dir(&self.folder).env_clear().env("PGHOST", &self.folder).env("PGUSER", Self::USER);
         if self.is_root {
             command.uid(NOBODY).gid(NOBODY);
         }
@@ -97,5 +109,4 @@ fn programs() -> Result<PathBuf> {
 }
 
 const PROGRAMS: [&str; 3] = ["initdb", "postgres", "psql"];
-const USER: &str = "postgres";
 const NOBODY: u32 = 65_534;
