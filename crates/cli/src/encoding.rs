@@ -9,7 +9,7 @@ use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
 pub(crate) struct Text<R> {
     /// The input as UTF-8, without its mark. Each line must pass [`Self::checked`].
     pub(crate) bytes: BufReader<DecodeReaderBytes<R, Vec<u8>>>,
-    is_utf_16: bool,
+    pub(crate) is_utf_16: bool,
 }
 
 impl<R: BufRead> Text<R> {

@@ -12,6 +12,7 @@ mod growth;
 mod import;
 mod past;
 mod transactions;
+mod types;
 
 use std::path::PathBuf;
 use std::time::Duration;

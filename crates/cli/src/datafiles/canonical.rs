@@ -3,7 +3,6 @@
 use ::values::signature::Structure;
 use ::values::stored::Tree;
 
-use super::letters;
 use super::records::Column;
 
 /// Sorts fields and the entries of maps, gives a field the first of its names, and writes equal decimals alike.
@@ -31,11 +30,14 @@ pub(crate) fn value(tree: Tree, of: &Structure) -> Tree {
 /// Columns without a field have no type, so their cells count as texts.
 pub(crate) fn texts(columns: &[Column]) -> Vec<(String, &str)> {
     let filled = columns.iter().filter(|column| !column.cell.text().trim().is_empty());
-    let mut texts = Vec::from_iter(
-        filled.map(|column| (letters(&column.name).collect::<String>(), column.cell.text().trim())),
-    );
+    let mut texts = Vec::from_iter(filled.map(|column| (letters(&column.name), column.cell.text().trim())));
     texts.sort_unstable();
     texts
+}
+
+fn letters(name: &str) -> String {
+    let is_letter = |letter: &char| !letter.is_whitespace() && !matches!(letter, '_' | '-');
+    name.chars().filter(is_letter).flat_map(char::to_lowercase).collect()
 }
 
 fn entry(key: Tree, tree: Tree, of: &Structure) -> (Tree, Tree) {

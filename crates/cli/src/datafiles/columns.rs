@@ -1,10 +1,10 @@
-//! A stored value as the columns of an exported row. A column is spelt as SQL reads it, and what is nested in it as serde writes it.
+//! A stored value as the column of an exported row. A column is spelt as SQL reads it, and what is nested in it as serde writes it.
 
 use std::fmt::Write as _;
 
 use ::values::stored::Tree;
 
-use super::{VALUE, VERSION, times};
+use super::times;
 
 /// The content of one column.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,28 +15,31 @@ pub(crate) enum Exported {
     Json(String),
 }
 
-pub(crate) type Columns = Vec<(String, Exported)>;
-
 impl Exported {
-    pub(crate) fn of(mut tree: Tree) -> Self {
-        if let Some(time) = times::exported(&tree) {
-            return Self::Text(time);
+    pub(crate) fn of(tree: Tree) -> Self {
+        match spelt(&tree) {
+            Some(text) => Self::Text(text),
+            None => Self::as_nested(tree),
         }
+    }
+
+    /// As if it were nested in a column.
+    pub(crate) fn as_nested(mut tree: Tree) -> Self {
         spell_out(&mut tree);
         match tree {
-            Tree::Null | Tree::Some(_) => Self::Null,
+            Tree::Null => Self::Null,
             Tree::Text(text) => Self::Text(text),
-            Tree::Bytes(bytes) => Self::Text(hex(&bytes)),
+            Tree::Unsigned(number) => Self::Json(number.to_string()),
             other => Self::of_json(&other.to_string()),
         }
     }
 
     pub(crate) fn of_json(json: &str) -> Self {
-        match serde_json::from_str(if json.starts_with(['"', 'n']) { json } else { "" }) {
-            Ok(Some(text)) => Self::Text(text),
-            Ok(None) => Self::Null,
+        match json.starts_with(['"', 'n']).then(|| serde_json::from_str(json)) {
+            Some(Ok(Some(text))) => Self::Text(text),
+            Some(Ok(None)) => Self::Null,
             // A `RawValue` may have several lines.
-            Err(_) => Self::Json(json.replace(['\n', '\r'], " ")),
+            _ => Self::Json(json.replace(['\n', '\r'], " ")),
         }
     }
 
@@ -53,33 +56,41 @@ pub(crate) fn quoted(text: &str) -> String {
     serde_json::to_string(text).expect("every text is JSON")
 }
 
-/// Appends the fields of a value, or the value itself. A field gets an underscore before a name that is `reserved`.
-pub(crate) fn add(value: Tree, reserved: &[&str], columns: &mut Columns) {
-    let has_fields = matches!(&value, Tree::Map(fields)
-        if !fields.is_empty() && fields.iter().all(|(name, _)| matches!(name, Tree::Text(_))));
-    match value {
-        Tree::Map(fields) if has_fields && !times::is_struct_of_time(&fields) => {
-            columns.extend(fields.into_iter().map(|(name, field)| column(name.name(), field, reserved)));
-        }
-        whole => columns.push((VALUE.to_owned(), Exported::of(whole))),
+/// The text for a value that is none: a time, bytes, or a float that JSON lacks.
+pub(crate) fn spelt(tree: &Tree) -> Option<String> {
+    match tree {
+        Tree::Bytes(bytes) => Some(hex(bytes)),
+        Tree::Map(_) => times::exported(tree),
+        _ => infinite(tree),
     }
 }
 
-fn column(name: String, field: Tree, reserved: &[&str]) -> (String, Exported) {
-    let (name, content) = match (name.strip_prefix(PYTHON_TEXT), field) {
-        (Some(name), Tree::Text(json)) => (name.to_owned(), Exported::of_json(&json)),
-        (_, field) => (name, Exported::of(field)),
-    };
-    (if reserved.contains(&name.trim_start_matches('_')) { format!("_{name}") } else { name }, content)
+/// Reverses [`spelt`] for a time and for bytes.
+pub(crate) fn unspelt(text: &str) -> Option<Tree> {
+    times::imported(text).or_else(|| unhex(text).map(Tree::Bytes))
 }
 
-/// Removes the version that a state of Python has among its fields.
-pub(crate) fn take_version(state: &mut Tree) -> Option<u128> {
-    let Tree::Map(fields) = state else { return None };
-    let [(Tree::Text(name), Tree::Unsigned(version)), ..] = &fields[..] else { return None };
-    let version = (name == VERSION).then_some(*version)?;
-    fields.remove(0);
-    Some(version)
+/// A time whose type is not known. It may be a part of a `serde_json::Value`, where the usual text would come back as a string.
+/// RFC 3339 has a second offset for UTC, which programs rarely write.
+pub(crate) fn untyped_time(tree: &Tree) -> Option<String> {
+    Some(times::exported(tree)?.replace("+00:00", UNTYPED_UTC))
+}
+
+/// Reverses [`untyped_time`].
+pub(crate) fn of_untyped_time(text: &str) -> Option<Tree> {
+    times::imported(&format!("{}+00:00", text.strip_suffix(UNTYPED_UTC)?))
+}
+
+/// The fields of a value, if it is a struct or a map that has any and names them by texts.
+pub(crate) fn fields(value: &Tree) -> Option<&[(Tree, Tree)]> {
+    let Tree::Map(fields) = value else { return None };
+    let has_names = !fields.is_empty() && fields.iter().all(|(name, _)| matches!(name, Tree::Text(_)));
+    (has_names && !times::is_struct_of_time(fields) && value.raw_json().is_none()).then_some(fields)
+}
+
+pub(crate) fn is_header(tree: &Tree) -> bool {
+    matches!(tree, Tree::Map(entries)
+        if matches!(&entries[..], [(Tree::Text(name), Tree::Map(_))] if matches!(name.as_str(), "$log" | "$map")))
 }
 
 /// The fields of a collection's header, and whether it is a log.
@@ -89,21 +100,49 @@ pub(crate) fn header(tree: &mut Tree) -> Option<(bool, &mut Vec<(Tree, Tree)>)> 
     matches!(name.as_str(), "$log" | "$map").then(|| (name == "$log", fields))
 }
 
-/// Names the floats that JSON lacks, and drops the ids of collections, which mean nothing outside their store.
+/// Names what JSON lacks, and drops the ids of collections, which mean nothing outside their store.
 fn spell_out(tree: &mut Tree) {
     if let Some((_, fields)) = header(tree) {
         return fields.retain(|(name, _)| name.name() != "id");
     }
+    match tree {
+        Tree::List(items) => items.iter_mut().for_each(spell_out),
+        Tree::Map(entries) => entries.iter_mut().for_each(|(_, value)| spell_out(value)),
+        Tree::Some(inner) => {
+            spell_out(inner);
+            *tree = Tree::Map(vec![(Tree::Text(SOME.to_owned()), std::mem::replace(inner, Tree::Null))]);
+        }
+        _ => {
+            if let Some(name) = infinite(tree) {
+                *tree = Tree::Text(name);
+            }
+        }
+    }
+}
+
+/// Restores each `Some(None)`.
+pub(super) fn restore_some(tree: &mut Tree) {
+    match tree {
+        Tree::List(items) => items.iter_mut().for_each(restore_some),
+        Tree::Map(entries) => {
+            entries.iter_mut().for_each(|(_, value)| restore_some(value));
+            if let [(Tree::Text(name), inner @ (Tree::Null | Tree::Some(_)))] = &mut entries[..]
+                && name == SOME
+            {
+                *tree = Tree::Some(Box::new(std::mem::replace(inner, Tree::Null)));
+            }
+        }
+        _ => {}
+    }
+}
+
+fn infinite(tree: &Tree) -> Option<String> {
     let float = match tree {
         Tree::F32(bits) => f32::from_bits(*bits).into(),
         Tree::F64(bits) => f64::from_bits(*bits),
-        Tree::List(items) => return items.iter_mut().for_each(spell_out),
-        Tree::Map(entries) => return entries.iter_mut().for_each(|(_, value)| spell_out(value)),
-        _ => return,
+        _ => return None,
     };
-    if !float.is_finite() {
-        *tree = Tree::Text(float.to_string().replace("inf", "Infinity"));
-    }
+    (!float.is_finite()).then(|| float.to_string().replace("inf", "Infinity"))
 }
 
 /// As PostgreSQL writes a `bytea`.
@@ -122,5 +161,6 @@ pub(super) fn unhex(text: &str) -> Option<Vec<u8>> {
     text.strip_prefix("\\x")?.as_bytes().chunks(2).map(byte).collect()
 }
 
-/// Before the name of a field that Python has stored as its JSON text.
-const PYTHON_TEXT: &str = "$json:";
+const UNTYPED_UTC: &str = "-00:00";
+/// JSON has one null for `None` and `Some(None)`. The latter is an object with this name.
+pub(super) const SOME: &str = "$some";

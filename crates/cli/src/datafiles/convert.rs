@@ -1,21 +1,38 @@
 //! Converts cells into the values of a type. The type's [`Structure`] decides how a cell is read, so `007` stays a text in a `String`.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
+use std::sync::Arc;
 
 use ::values::json::exact;
 use ::values::signature::{Member, Structure, TimeKind};
 use ::values::stored::Tree;
 use clusterluck::netkernel::input::quote::shortened;
 
-use super::columns::unhex;
+use super::columns::{self, SOME, is_header, unhex};
+use super::draft::{Doubt, Draft, Form, Gaps, NOT_BYTES, Part, Readings};
 use super::numbers::{self, Mark};
 use super::records::{self, Cell, Column, ROUNDED, Record};
-use super::times::{self, Calendar, DateOrder};
+use super::shape::{self, Shape};
+use super::times::{Calendar, DateOrder};
 use super::{Fault, VALUE, is_same_name, position_of};
+
+/// What the options say about the cells of a file.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Declared {
+    pub(crate) calendar: Calendar,
+    pub(crate) decimal_mark: Option<char>,
+    /// A null gives a field that is no `Option` its default, or else the empty text.
+    pub(crate) fills_nulls: bool,
+    /// An option has named the cells that are null.
+    pub(crate) has_nulls: bool,
+    /// The columns whose cells are JSON, and those whose cells are texts, where their type takes both.
+    pub(crate) json: Vec<String>,
+    pub(crate) text: Vec<String>,
+}
 
 /// Reads the rows of one file.
 pub(crate) struct Converter {
-    calendar: Calendar,
+    declared: Declared,
     mark: Mark,
     /// Of the row that it is reading.
     line: u64,
@@ -28,18 +45,20 @@ pub(crate) struct Converter {
     point: Option<(u64, String)>,
 }
 
+/// Where a cell is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Column,
+    /// The key of a collection's row.
+    Entry,
+    Nested,
+}
+
 impl Converter {
-    pub(crate) fn new(calendar: Calendar, decimal_mark: Option<char>, has_decimal_points: bool) -> Self {
+    pub(crate) fn new(declared: Declared, has_decimal_points: bool) -> Self {
         let otherwise = if has_decimal_points { Mark::LikelyPoint } else { Mark::Unknown };
-        Self {
-            calendar,
-            mark: decimal_mark.map_or(otherwise, Mark::Given),
-            line: 0,
-            is_in_csv: false,
-            order: None,
-            comma: None,
-            point: None,
-        }
+        let mark = declared.decimal_mark.map_or(otherwise, Mark::Given);
+        Self { declared, mark, line: 0, is_in_csv: false, order: None, comma: None, point: None }
     }
 
     /// After the last row: a number that may be misread, because its file has both decimal marks.
@@ -54,71 +73,150 @@ impl Converter {
     }
 
     /// The value whose fields are the columns of a row, or that is its only column.
-    pub(crate) fn record(&mut self, record: &Record, of: &Structure) -> Result<Tree, Vec<Fault>> {
-        self.line = record.line;
-        let inner = if let Structure::Option(inner) = of { inner } else { of };
-        if let Some(whole) = whole_value(&record.columns, inner) {
-            return self.column(whole, record.line, of).map_err(|fault| vec![fault]);
+    pub(crate) fn record(&mut self, record: &Record, shape: &Shape) -> Result<Draft, Vec<Fault>> {
+        let (line, of) = (record.line, shape::inner(&shape.structure));
+        self.line = line;
+        let fault =
+            |column: &Column, reason: String| Fault::new(line, shortened(&reason)).in_column(&column.name);
+        let may_be_whole = !shape.is_flattened()
+            || (record.columns.len() == 1 && member(&shape.first_fields, VALUE).is_none());
+        if let Some(whole) = whole_value(&record.columns, of).filter(|_| may_be_whole) {
+            let part = self.part(whole, Tree::Text(VALUE.to_owned()), &shape.structure);
+            let part = part.map_err(|reason| vec![fault(whole, reason)])?;
+            return Ok(Draft { line, parts: vec![part], form: Form::Whole, gaps: Gaps::Null });
         }
-        let (mut entries, mut faults, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
-        for Column { name, cell } in &record.columns {
-            match self.entry(name, cell, inner, true) {
-                Ok(Some((field, _))) if !seen.insert(field.name()) => {
-                    faults.push(Fault::new(record.line, "the row has this field twice").in_column(name));
+        let (mut parts, mut faults) = (Vec::<Part>::with_capacity(record.columns.len()), Vec::new());
+        let mut seen = HashSet::new();
+        for column in &record.columns {
+            let own = member(&shape.first_fields, &column.name).map(|(own, _)| own);
+            let is_gap = column.cell == Cell::Empty && own.is_none() && shape.is_open();
+            let own = own.filter(|own| record.columns.iter().all(|other| *other.name != **own));
+            let part = self
+                .field(own.unwrap_or(&column.name), &column.cell, of, Place::Column)
+                .and_then(|field| field.map(|(name, of)| self.part(column, name, of)).transpose());
+            match part {
+                Ok(Some(part)) if record.columns.len() > 1 && !seen.insert(part.name.clone()) => {
+                    faults.push(fault(column, "the row has this field twice".to_owned()));
                 }
-                Ok(entry) => entries.extend(entry),
-                Err(reason) => faults.push(Fault::new(record.line, shortened(&reason)).in_column(name)),
+                Ok(part) => parts.extend(part.map(|part| Part { is_gap, ..part })),
+                Err(reason) => faults.push(fault(column, reason)),
             }
         }
-        match inner {
-            _ if !faults.is_empty() => Err(faults),
-            Structure::Unit => Ok(Tree::Null),
-            _ => Ok(Tree::Map(entries)),
-        }
+        let form = if *of == Structure::Unit { Form::Unit } else { Form::Fields };
+        let gaps = match self.declared {
+            Declared { fills_nulls: true, .. } => Gaps::LeftOut,
+            Declared { has_nulls: true, .. } => Gaps::Null,
+            _ => Gaps::Unknown,
+        };
+        if faults.is_empty() { Ok(Draft { line, parts, form, gaps }) } else { Err(faults) }
     }
 
-    pub(crate) fn column(&mut self, column: &Column, line: u64, of: &Structure) -> Result<Tree, Fault> {
+    /// The key of a collection's row, or a version.
+    pub(crate) fn entry(&mut self, column: &Column, line: u64, of: &Structure) -> Result<Tree, Fault> {
         self.line = line;
-        let value = self.cell(&column.cell, of, true);
+        let value = self.cell(&column.cell, of, Place::Entry);
         value.map_err(|reason| Fault::new(line, shortened(&reason)).in_column(&column.name))
     }
 
-    /// A field of a struct, a variant or an entry of a map. `None` if it is left out.
-    fn entry(
+    /// What else a cell may mean, whose first reading a type without a description has rejected.
+    pub(crate) fn other_readings(&mut self, cell: &Cell, line: u64) -> Readings {
+        self.line = line;
+        if cell.is_null() {
+            return match self.declared.fills_nulls {
+                true => Readings { values: vec![Some(Tree::Text(String::new())), None], reason: None },
+                false => Readings { values: Vec::new(), reason: Some(NULL.to_owned()) },
+            };
+        }
+        let (mut readings, first) =
+            (Readings::default(), self.cell(cell, &Structure::Any, Place::Column).ok());
+        let times =
+            [TimeKind::Date, TimeKind::Local, TimeKind::Instant, TimeKind::SystemTime].map(Structure::Time);
+        let integer = Structure::Integer { min: i128::MIN, max: u128::MAX };
+        let scalars =
+            [Structure::Text, integer, Structure::Decimal, Structure::F64, Structure::Bool, Structure::Bytes];
+        for of in scalars.iter().chain(&times).filter(|_| !matches!(cell, Cell::Json(_))) {
+            match self.cell(cell, of, Place::Column) {
+                Ok(tree)
+                    if Some(&tree) == first.as_ref() && columns::of_untyped_time(cell.text()).is_none() => {}
+                Ok(tree) => readings.values.insert(0, Some(tree)),
+                // It would be a number or a time, with an option.
+                Err(reason) if reason.contains("give --") => readings.reason = Some(shortened(&reason)),
+                Err(_) => {}
+            }
+        }
+        readings
+    }
+
+    fn part(
+        &mut self,
+        Column { name: column, cell }: &Column,
+        name: Tree,
+        of: &Structure,
+    ) -> Result<Part, String> {
+        let part = |value, doubt| Part {
+            column: Arc::clone(column),
+            name: name.clone(),
+            value,
+            doubt,
+            is_gap: false,
+        };
+        let is_listed = |names: &[String]| names.iter().any(|name| is_same_name(name, column));
+        let is_untyped = *shape::inner(of) == Structure::Any;
+        let takes_null = is_untyped || matches!(of, Structure::Option(_) | Structure::Unit);
+        let time = is_untyped.then(|| columns::of_untyped_time(cell.text())).flatten();
+        let declared = match cell {
+            Cell::Blank if *of == Structure::Text => Some(Cell::Text(String::new())),
+            Cell::Blank if is_untyped || *shape::inner(of) == Structure::Text => return Err(BLANK.to_owned()),
+            _ if cell.is_null() && !takes_null && !self.declared.fills_nulls => return Err(NULL.to_owned()),
+            // The type gives the field its default, or reports it.
+            _ if cell.is_null() && !takes_null => {
+                let empty = Readings { values: vec![Some(Tree::Text(String::new()))], reason: None };
+                return Ok(part(None, (*of == Structure::Text).then_some(Doubt::Others(empty))));
+            }
+            Cell::Csv(text, _) | Cell::Text(text) if is_untyped && is_listed(&self.declared.text) => {
+                return Ok(part(Some(Tree::Text(text.clone())), None));
+            }
+            _ if time.is_some() => {
+                return Ok(part(time, (!is_listed(&self.declared.json)).then(|| Doubt::Cell(cell.clone()))));
+            }
+            Cell::Csv(text, _) if is_untyped && is_listed(&self.declared.json) => Some(
+                records::parse(text).and_then(Cell::of_json).unwrap_or_else(|_| Cell::Text(text.clone())),
+            ),
+            _ => None,
+        };
+        let cell = declared.as_ref().unwrap_or(cell);
+        let value = self.cell(cell, of, Place::Column)?;
+        let doubt = (is_untyped && !is_header(&value)).then(|| Doubt::Cell(cell.clone()));
+        Ok(part(Some(value), doubt))
+    }
+
+    /// The name and the type of a field of a struct, a variant or an entry of a map. `None` if it is left out.
+    fn field<'a>(
         &mut self,
         name: &str,
         cell: &Cell,
-        of: &Structure,
-        is_column: bool,
-    ) -> Result<Option<(Tree, Tree)>, String> {
-        let (name, of) = match of {
+        of: &'a Structure,
+        place: Place,
+    ) -> Result<Option<(Tree, &'a Structure)>, String> {
+        Ok(Some(match of {
             Structure::Struct(members) | Structure::Enum(members) => match member(members, name) {
-                Some(_) if cell.is_null() && is_column && matches!(of, Structure::Enum(_)) => {
+                // The rows of CSV have the columns of all others too.
+                Some(_) if cell.is_null() && place == Place::Column && matches!(of, Structure::Enum(_)) => {
                     return Ok(None);
                 }
                 Some((name, of)) => (Tree::Text(name.to_owned()), of),
                 None if cell.is_null() => return Ok(None),
                 None => return Err(format!("there is no `{name}`, only {}", names(members))),
             },
-            // The rows of CSV have the columns of all others too.
-            _ if *cell == Cell::Empty => return Ok(None),
+            Structure::Map(_, values) if *cell == Cell::Empty && **values != Structure::Any => {
+                return Ok(None);
+            }
             Structure::Map(keys, values) => (self.map_key(name, keys)?, &**values),
             Structure::Any => (Tree::Text(name.to_owned()), of),
             _ if cell.is_null() => return Ok(None),
             Structure::Unit => return Err("there are no fields".to_owned()),
             _ => return Err(format!("the value has no fields: give it in the one column `{VALUE}`")),
-        };
-        let takes_null = matches!(of, Structure::Option(_) | Structure::Unit | Structure::Any);
-        let is_missing = match cell {
-            Cell::Empty => !takes_null && !matches!(of, Structure::Text),
-            Cell::CsvNull => !takes_null,
-            _ => false,
-        };
-        // The type gives the field its default, or reports it.
-        if is_missing {
-            return Ok(None);
-        }
-        Ok(Some((name, self.cell(cell, of, is_column)?)))
+        }))
     }
 
     /// A key that is no text is written as its JSON.
@@ -131,29 +229,32 @@ impl Converter {
             _ if is_json => Cell::Json(name.to_owned()),
             _ => Cell::Text(name.to_owned()),
         };
-        self.cell(&cell, of, false)
+        self.cell(&cell, of, Place::Nested)
     }
 
-    fn cell(&mut self, cell: &Cell, of: &Structure, is_column: bool) -> Result<Tree, String> {
+    fn cell(&mut self, cell: &Cell, of: &Structure, place: Place) -> Result<Tree, String> {
         let (text, trimmed) = (cell.text(), cell.text().trim());
         let is_compound = !matches!(cell, Cell::Text(_)) && trimmed.starts_with(['[', '{']);
         let wrong = |reason: &str| format!("`{text}` {reason}");
-        if is_column {
+        if place != Place::Nested {
             self.is_in_csv = matches!(cell, Cell::Csv(..));
         }
         match of {
             Structure::Text if cell.is_rounded() => Err(wrong(ROUNDED)),
             Structure::Option(_) | Structure::Unit | Structure::Any if cell.is_null() => Ok(Tree::Null),
             Structure::Option(inner) => match (cell, &**inner) {
-                (Cell::Csv(..), Structure::Text | Structure::Any) => self.cell(cell, inner, is_column),
+                (_, Structure::Option(_) | Structure::Unit) if is_compound && is_some(trimmed) => {
+                    json(trimmed)
+                }
+                (Cell::Csv(..), Structure::Text | Structure::Any | Structure::Option(_)) => {
+                    self.cell(cell, inner, place)
+                }
                 (Cell::Csv(..), _) if trimmed.is_empty() => Ok(Tree::Null),
-                _ => self.cell(cell, inner, is_column),
+                _ => self.cell(cell, inner, place),
             },
-            Structure::Text if !matches!(cell, Cell::Json(_) | Cell::CsvNull | Cell::Null) => {
-                Ok(Tree::Text(text.to_owned()))
-            }
-            _ if cell.is_null() => Err("it is empty or null, and the field needs a value".to_owned()),
-            Structure::Any => untyped(cell, is_column),
+            _ if cell.is_null() => Err("it is empty or null, and needs a value".to_owned()),
+            Structure::Text if !matches!(cell, Cell::Json(_)) => Ok(Tree::Text(text.to_owned())),
+            Structure::Any => self.untyped(cell),
             Structure::Text if !is_compound => Err(wrong("is not a text: put it in quotes")),
             Structure::Unit => Err(wrong("is not null")),
             Structure::Struct(_) | Structure::Map(..) | Structure::Enum(_)
@@ -165,6 +266,9 @@ impl Converter {
                 Err(wrong("is not a list in JSON: convert an array of PostgreSQL with `to_json`"))
             }
             Structure::List(_) | Structure::Tuple(_) if is_compound => self.list(trimmed, of),
+            Structure::Bytes if place == Place::Column => {
+                unhex(trimmed).map(Tree::Bytes).ok_or_else(|| wrong(NOT_BYTES))
+            }
             // Such as bytes in a list, or a time in a struct. The type itself judges them.
             _ if is_compound => json(trimmed),
             Structure::Bool => {
@@ -176,9 +280,7 @@ impl Converter {
             Structure::F32 | Structure::F64 => self.float(cell, of).map_err(wrong),
             Structure::Decimal => self.decimal(cell).map_err(wrong),
             Structure::Time(kind) => self.time(text, *kind).map_err(|reason| wrong(&reason)),
-            Structure::Bytes => {
-                bytes(trimmed).map(Tree::Bytes).ok_or_else(|| wrong(r"is not bytes such as \x01ff"))
-            }
+            Structure::Bytes => bytes(trimmed).map(Tree::Bytes).ok_or_else(|| wrong(NOT_BYTES)),
             Structure::List(items)
                 if matches!(**items, Structure::Integer { max: 255, .. }) && unhex(trimmed).is_some() =>
             {
@@ -197,11 +299,36 @@ impl Converter {
         }
     }
 
+    /// The first reading of a cell whose type looks at the data first. A text stays a text, and only JSON is anything else.
+    fn untyped(&mut self, cell: &Cell) -> Result<Tree, String> {
+        let text = || Tree::Text(cell.text().to_owned());
+        let Cell::Csv(content, is_quoted) = cell else {
+            return if let Cell::Json(content) = cell { json(content) } else { Ok(text()) };
+        };
+        let is_compound = content.starts_with(['[', '{']);
+        if (*is_quoted && !is_compound) || records::parse::<serde::de::IgnoredAny>(content).is_err() {
+            return Ok(text());
+        }
+        if is_compound {
+            return json(content);
+        }
+        if content.contains('.')
+            && self.number(cell, self.mark).map_err(|reason| format!("`{content}` {reason}"))?
+                != content.trim()
+        {
+            return Ok(text());
+        }
+        let is_scalar = |tree: &Tree| !cell.is_rounded() && *tree != Tree::Null;
+        Ok(json(content).ok().filter(is_scalar).unwrap_or_else(text))
+    }
+
     fn object(&mut self, json: &str, of: &Structure) -> Result<Tree, String> {
-        let (mut entries, mut seen) = (Vec::new(), BTreeSet::new());
+        let (mut entries, mut seen) = (Vec::new(), HashSet::new());
         for (name, cell) in records::object(json)? {
-            let entry =
-                self.entry(&name, &cell, of, false).map_err(|reason| format!("in `{name}`: {reason}"))?;
+            let entry = self.field(&name, &cell, of, Place::Nested).and_then(|field| {
+                field.map(|(key, of)| Ok((key, self.cell(&cell, of, Place::Nested)?))).transpose()
+            });
+            let entry = entry.map_err(|reason| format!("in `{name}`: {reason}"))?;
             if entry.as_ref().is_some_and(|(key, _)| !seen.insert(key.to_string())) {
                 return Err(format!("it has `{name}` twice"));
             }
@@ -220,7 +347,10 @@ impl Converter {
                 Structure::List(item) => item,
                 _ => unreachable!("it is a list or a tuple"),
             };
-            items.push(self.cell(cell, of, false).map_err(|reason| format!("in item {}: {reason}", at + 1))?);
+            items.push(
+                self.cell(cell, of, Place::Nested)
+                    .map_err(|reason| format!("in item {}: {reason}", at + 1))?,
+            );
         }
         Ok(Tree::List(items))
     }
@@ -254,7 +384,7 @@ impl Converter {
     }
 
     fn time(&mut self, text: &str, kind: TimeKind) -> Result<Tree, String> {
-        let time = self.calendar.read(text, kind)?;
+        let time = self.declared.calendar.read(text, kind)?;
         if let Some(order) = Calendar::order_of(text) {
             let (first, line) = *self.order.get_or_insert((order, self.line));
             if first != order {
@@ -342,28 +472,18 @@ pub(crate) fn names(members: &[Member]) -> String {
     Some(Vec::from_iter(names).join(", ")).filter(|names| !names.is_empty()).unwrap_or("none".to_owned())
 }
 
-/// A cell of a type that looks at the data first, as a flattened struct or a tagged enum does. Only its own spelling tells what it is.
-fn untyped(cell: &Cell, is_column: bool) -> Result<Tree, String> {
-    let is_json = match cell {
-        Cell::Csv(text, is_quoted) => {
-            (!is_quoted || text.starts_with(['[', '{']))
-                && records::parse::<serde::de::IgnoredAny>(text).is_ok()
-        }
-        _ => matches!(cell, Cell::Json(_)),
-    };
-    if is_json {
-        return json(cell.text());
-    }
-    let restored =
-        is_column.then(|| times::imported(cell.text()).or_else(|| unhex(cell.text()).map(Tree::Bytes)));
-    Ok(restored.flatten().unwrap_or_else(|| Tree::Text(cell.text().to_owned())))
-}
-
 fn json(text: &str) -> Result<Tree, String> {
     // This one limits the depth.
     records::parse::<Tree>(text)?;
     exact::check_untyped(text)?;
-    Tree::of_json(records::parse(text)?).ok_or_else(|| "an integer has more than 128 bits".to_owned())
+    let mut tree = Tree::of_json(records::parse(text)?).ok_or("an integer has more than 128 bits")?;
+    columns::restore_some(&mut tree);
+    Ok(tree)
+}
+
+/// Whether it is what an export writes for `Some(None)`.
+fn is_some(json: &str) -> bool {
+    records::object(json).is_ok_and(|entries| matches!(&entries[..], [(name, _)] if name == SOME))
 }
 
 /// An export shows the key of a map as a UUID if it has sixteen bytes.
@@ -379,3 +499,6 @@ fn boolean(text: &str) -> Option<bool> {
         _ => None,
     }
 }
+
+const NULL: &str = "it is null, and its field is no `Option`: --fill-nulls gives the field its default, or else the empty text";
+const BLANK: &str = "it may be null or the empty text: give `--null ''` or `--not-null ''`";

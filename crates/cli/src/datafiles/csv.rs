@@ -5,13 +5,14 @@ use std::io::BufRead;
 use csv_core::{ReadFieldResult, ReaderBuilder};
 
 use super::columns::Exported;
-use super::{COLUMNS_MAX, Fault, ROW_BYTES_MAX};
+use super::{COLUMNS_MAX, Fault, NOT_TEXT, ROW_BYTES_MAX, formulas};
 
 pub(super) struct Reader<R> {
     input: R,
     parser: csv_core::Reader,
     /// That of the next byte.
     line: u64,
+    is_after_return: bool,
     /// The last cell as the file has it. The parser shows neither its quotes nor their mistakes.
     raw: Vec<u8>,
     output: Vec<u8>,
@@ -26,7 +27,14 @@ pub(super) struct Row {
 impl<R: BufRead> Reader<R> {
     pub(super) fn new(input: R, delimiter: u8) -> Self {
         let parser = ReaderBuilder::new().delimiter(delimiter).build();
-        Self { input, parser, line: 1, raw: Vec::new(), output: vec![0; OUTPUT_BYTES] }
+        Self {
+            input,
+            parser,
+            line: 1,
+            is_after_return: false,
+            raw: Vec::new(),
+            output: vec![0; OUTPUT_BYTES],
+        }
     }
 
     /// The next row that has any text. A fault names its column by its number, and nothing can be read after one.
@@ -36,7 +44,7 @@ impl<R: BufRead> Reader<R> {
             let cell = self.cell(ROW_BYTES_MAX - bytes);
             let blank = if row.cells.is_empty() { self.blank_bytes() } else { 0 };
             if row.cells.is_empty() {
-                row.line = self.line + newlines(&self.raw[..blank]);
+                row.line = self.line + newlines(&self.raw[..blank], self.is_after_return);
             }
             let fault = |reason| Fault::new(row.line, reason).in_column(&(row.cells.len() + 1).to_string());
             let Some((text, is_last)) = cell.map_err(fault)? else { return Ok(None) };
@@ -50,7 +58,8 @@ impl<R: BufRead> Reader<R> {
                 return Err(Fault::new(row.line, format!("the row has more than {COLUMNS_MAX} columns")));
             }
             row.cells.push((text, is_quoted));
-            self.line += newlines(&self.raw);
+            self.line += newlines(&self.raw, self.is_after_return);
+            self.is_after_return = self.raw.last() == Some(&b'\r');
             bytes += self.raw.len();
             let is_blank = |(text, is_quoted): &(String, bool)| {
                 text.is_empty() || (!is_quoted && text.trim().is_empty())
@@ -92,23 +101,37 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
-fn newlines(bytes: &[u8]) -> u64 {
-    bytes.iter().map(|byte| u64::from(*byte == b'\n')).sum()
+/// A line ends with LF, CRLF or CR. The parser gives the LF of a CRLF to the next cell.
+fn newlines(bytes: &[u8], is_after_return: bool) -> u64 {
+    let before = [is_after_return].into_iter().chain(bytes.iter().map(|byte| *byte == b'\r'));
+    let ends = bytes
+        .iter()
+        .zip(before)
+        .filter(|(byte, is_after_return)| **byte == b'\r' || (**byte == b'\n' && !is_after_return));
+    ends.count() as u64
 }
 
 /// Appends a cell. A text is always in quotes, so that it is never taken for null or for a number.
 pub(crate) fn write_cell(content: &Exported, guards_formulas: bool, out: &mut String) {
-    let text = match content {
-        Exported::Null => return,
-        Exported::Json(json) if !json.starts_with(['[', '{']) => return out.push_str(json),
-        Exported::Text(text) | Exported::Json(text) => text,
+    let Some(text) = quoted_text(content) else {
+        if let Exported::Json(scalar) = content {
+            out.push_str(scalar);
+        }
+        return;
     };
+    let text = if guards_formulas { formulas::guarded(text) } else { text.into() };
     out.push('"');
-    if guards_formulas && is_like_formula(text) {
-        out.push('\'');
-    }
     out.push_str(&text.replace('"', "\"\""));
     out.push('"');
+}
+
+/// What a cell has between its quotes, if it gets any.
+pub(crate) fn quoted_text(content: &Exported) -> Option<&str> {
+    match content {
+        Exported::Text(text) => Some(text),
+        Exported::Json(json) if json.starts_with(['[', '{']) => Some(json),
+        Exported::Json(_) | Exported::Null => None,
+    }
 }
 
 /// Appends the name of a column.
@@ -121,21 +144,5 @@ pub(crate) fn write_name(name: &str, guards_formulas: bool, out: &mut String) {
     }
 }
 
-/// Removes the apostrophe that [`write_cell`] has added.
-pub(super) fn unguard(text: &mut String) {
-    if text.starts_with('\'') && is_like_formula(text) {
-        text.remove(0);
-    }
-}
-
-/// By OWASP's list for CSV injection. Earlier apostrophes do not count, so that the added one can be told from them.
-/// A negative number is exempt, because a `Decimal` is a text.
-fn is_like_formula(text: &str) -> bool {
-    let text = text.trim_start_matches('\'');
-    text.starts_with(['=', '+', '@', '\t', '\r'])
-        || (text.starts_with('-') && !text.parse().is_ok_and(f64::is_finite))
-}
-
 const OUTPUT_BYTES: usize = 4 << 10;
 const BAD_QUOTES: &str = "a quote is not closed, or text follows it: write a quote within quotes twice";
-pub(super) const NOT_TEXT: &str = "it is not UTF-8 or UTF-16 text: save the file as UTF-8";

@@ -2,9 +2,12 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`columns`] | a stored value as the columns of a row |
-//! | [`records`], [`csv`] | the rows of a file, whichever way it was saved |
+//! | [`shape`] | the columns of a type |
+//! | [`columns`] | a stored value as a column |
+//! | [`records`], [`table`], [`csv`] | the rows of a file, whichever way it was saved |
+//! | [`formulas`] | the texts that a spreadsheet would compute |
 //! | [`convert`], [`numbers`], [`times`] | the cells of a row as the value of a type |
+//! | [`draft`] | asks the type about the cells that its description does not cover |
 //! | [`canonical`] | one form for all spellings of a row |
 //! | [`spill`] | sorts any number of rows in bounded memory |
 
@@ -12,9 +15,13 @@ pub(crate) mod canonical;
 pub(crate) mod columns;
 pub(crate) mod convert;
 pub(crate) mod csv;
+pub(crate) mod draft;
+pub(crate) mod formulas;
 mod numbers;
 pub(crate) mod records;
+pub(crate) mod shape;
 pub(crate) mod spill;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 pub(crate) mod times;
@@ -25,8 +32,10 @@ pub(crate) const KEY: &str = "key";
 pub(crate) const ENTRY: &str = "entry";
 /// The column with a value that has no fields.
 pub(crate) const VALUE: &str = "value";
-/// The column with the version of a state's type. Python stores it under the same name.
+/// The column with the version of a state's type.
 pub(crate) const VERSION: &str = "$version";
+/// The column with the fields of a flattened struct that have no column of their own, as a JSON object.
+pub(crate) const OTHER: &str = "$other";
 
 /// What is wrong with a row.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,14 +56,33 @@ impl Fault {
     }
 }
 
-/// Whether two names differ only in case, spaces and punctuation, as `Last Period` and `last_period` do.
+/// Whether two names differ only in case and in what joins their words, as `Last Period` and `last_period` do.
 pub(crate) fn is_same_name(one: &str, other: &str) -> bool {
-    letters(one).eq(letters(other))
+    let initial = |name: &str| name.trim_start().chars().flat_map(char::to_lowercase).next();
+    initial(one) == initial(other) && letters(one) == letters(other)
 }
 
-fn letters(name: &str) -> impl Iterator<Item = char> {
-    let is_letter = |letter: &char| !letter.is_whitespace() && !matches!(letter, '_' | '-');
-    name.chars().filter(is_letter).flat_map(char::to_lowercase)
+/// A sign at an end, or between digits, joins no words: `B-` is not `B`, and `1-2` is not `12`.
+fn letters(name: &str) -> String {
+    let (mut letters, mut joint) = (String::new(), String::new());
+    for letter in name.trim().chars() {
+        if letter.is_whitespace() || matches!(letter, '_' | '-') {
+            joint.push(letter);
+            continue;
+        }
+        if letters.chars().next_back().is_none_or(|before| before.is_numeric() && letter.is_numeric()) {
+            letters += &joint;
+        }
+        joint.clear();
+        letters.extend(letter.to_lowercase());
+    }
+    letters + &joint
+}
+
+/// Whether a field with this name gets a leading underscore in a file. `is_of_rows`: the file is that of a collection.
+pub(crate) fn is_reserved(name: &str, is_of_rows: bool) -> bool {
+    let bare = name.trim_start_matches('_');
+    matches!(bare, KEY | VERSION | OTHER) || (is_of_rows && bare == ENTRY)
 }
 
 /// The position of the item with exactly this name, or else of the only one with the [same name](is_same_name).
@@ -73,3 +101,4 @@ pub(crate) fn position_of<T>(
 pub(crate) const ROW_BYTES_MAX: usize = 8 << 20;
 /// As a table of PostgreSQL.
 pub(crate) const COLUMNS_MAX: usize = 1_600;
+const NOT_TEXT: &str = "it is not UTF-8 or UTF-16 text: save the file as UTF-8";

@@ -4,21 +4,23 @@ use std::fmt;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::sync::Arc;
 
-use encoding_rs_io::DecodeReaderBytesBuilder;
+use encoding_rs::Encoding;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::csv::{self, NOT_TEXT};
-use super::{Fault, ROW_BYTES_MAX, position_of};
-use crate::render::text::listed;
+use super::table::{Dialect, Header, Table};
+use super::{Fault, NOT_TEXT, ROW_BYTES_MAX, position_of};
+use crate::encoding::Text;
 
 /// What a file has in one column, or within its JSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Cell {
-    /// A cell of CSV without text or quotes.
+    /// The null of CSV: a cell without text or quotes, or one with the text of `--null`.
     Empty,
-    /// A cell of CSV with the text of `--null`.
-    CsvNull,
+    /// A cell without text or quotes, in a file that spells null otherwise.
+    Blank,
+    /// A usual spelling of null, which no option has named.
+    Doubtful(String),
     /// Any other cell of CSV, and whether it was in quotes.
     Csv(String, bool),
     Null,
@@ -34,44 +36,59 @@ pub(crate) struct Column {
     pub(crate) cell: Cell,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Record {
     pub(crate) line: u64,
     pub(crate) columns: Vec<Column>,
 }
 
-/// How the cells of CSV are read.
-#[derive(Debug, Clone)]
-pub(crate) struct Dialect {
-    /// The header is the first row that has this name.
-    pub(crate) key_column: String,
-    /// It stands for null, unless it is in quotes.
-    pub(crate) null: Option<String>,
-    pub(crate) guards_formulas: bool,
+/// A line that is not blank.
+#[derive(Debug)]
+pub(crate) enum Item {
+    Row(Record),
+    /// It seems to be no row. `row` is what it would be as one.
+    Aside {
+        line: u64,
+        what: Aside,
+        row: Option<Record>,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Aside {
+    /// It is above the header.
+    Title,
+    /// It is above the header, and fills most columns.
+    FullTitle,
+    /// It repeats the header.
+    Header,
 }
 
 pub(crate) struct Records {
     source: Source,
 }
 
-type Input = Box<dyn BufRead + Send>;
+pub(super) type Input = Box<dyn BufRead + Send>;
+
+/// What the first bytes of a file say.
+#[derive(Clone, Copy)]
+pub(super) struct Encoded {
+    pub(super) has_mark: bool,
+    is_utf_16: bool,
+}
 
 enum Source {
-    /// With the number of the last line.
-    JsonLines(Input, u64),
+    JsonLines(Lines),
     Csv(Box<Table>),
     /// After a fault that leaves the rest unreadable.
     Ended,
 }
 
-struct Table {
-    reader: csv::Reader<Input>,
-    dialect: Dialect,
-    delimiter: u8,
-    header: Vec<Arc<str>>,
-    header_line: u64,
-    /// A space follows each delimiter of the header, so spaces around a cell are no part of it.
-    is_padded: bool,
+struct Lines {
+    input: Input,
+    encoded: Encoded,
+    /// The number of the last one.
+    line: u64,
 }
 
 impl Records {
@@ -84,17 +101,23 @@ impl Records {
         {
             return Err(Fault::new(1, "this is a workbook or a compressed file: save it as CSV"));
         }
-        let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
-        let (head, input) = peek(Box::new(BufReader::with_capacity(BUFFER_BYTES, text)))?;
+        let text = Text::new(input).map_err(|error| unreadable(1, &error))?;
+        let encoded = Encoded { has_mark: Encoding::for_bom(&raw).is_some(), is_utf_16: text.is_utf_16 };
+        let (head, input) = peek(Box::new(text.bytes))?;
         let source = match head.trim_ascii_start() {
-            [] | [b'{', ..] => Source::JsonLines(input, 0),
+            [] => Source::JsonLines(Lines { input, encoded, line: 0 }),
+            _ if !matches!(dialect.header, Header::Somewhere) => {
+                Source::Csv(Box::new(Table::open(&head, input, encoded, dialect.clone())?))
+            }
+            [b'{', 0, ..] => return Err(Fault::new(1, NOT_TEXT)),
+            [b'{', ..] => Source::JsonLines(Lines { input, encoded, line: 0 }),
             [b'[', rest @ ..] if matches!(rest.trim_ascii_start(), [b'{' | b']', ..]) => {
                 return Err(Fault::new(
                     1,
                     "this is one JSON array, and JSON Lines has an object on each line: convert it with `jq -c '.[]'`",
                 ));
             }
-            _ => Source::Csv(Box::new(Table::open(&head, input, dialect.clone())?)),
+            _ => Source::Csv(Box::new(Table::open(&head, input, encoded, dialect.clone())?)),
         };
         Ok(Self { source })
     }
@@ -116,11 +139,11 @@ impl Records {
 }
 
 impl Iterator for Records {
-    type Item = Result<Record, Fault>;
+    type Item = Result<Item, Fault>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let next = match &mut self.source {
-            Source::JsonLines(input, line) => next_line(input, line),
+            Source::JsonLines(lines) => lines.next(),
             Source::Csv(table) => table.next(),
             Source::Ended => return None,
         };
@@ -132,7 +155,14 @@ impl Iterator for Records {
 }
 
 /// The outer fault ends the file, and the inner one is about a single row.
-type Next = Result<Option<Result<Record, Fault>>, Fault>;
+pub(super) type Next = Result<Option<Result<Item, Fault>>, Fault>;
+
+impl Encoded {
+    /// Whether the decoder may have replaced invalid input in this text.
+    pub(super) fn is_replaced(self, text: &str) -> bool {
+        self.is_utf_16 && text.contains(char::REPLACEMENT_CHARACTER)
+    }
+}
 
 /// The first bytes of an input, and the whole input.
 fn peek(mut input: Input) -> Result<(Vec<u8>, Input), Fault> {
@@ -145,157 +175,48 @@ fn unreadable(line: u64, error: &io::Error) -> Fault {
     Fault::new(line, format!("cannot read it: {error}"))
 }
 
-fn next_line(input: &mut Input, line: &mut u64) -> Next {
-    let mut bytes = Vec::new();
-    while bytes.trim_ascii().is_empty() {
-        *line += 1;
-        bytes.clear();
-        let read = input.by_ref().take(ROW_BYTES_MAX as u64 + 1).read_until(b'\n', &mut bytes);
-        match read.map_err(|error| unreadable(*line, &error))? {
-            0 => return Ok(None),
-            1..=ROW_BYTES_MAX => {}
-            _ => return Err(Fault::new(*line, format!("the line has more than {ROW_BYTES_MAX} bytes"))),
-        }
-    }
-    let columns = str::from_utf8(&bytes).map_err(|_| NOT_TEXT.to_owned()).and_then(object);
-    let column = |(name, cell): (String, Cell)| Column { name: name.into(), cell };
-    Ok(Some(match columns {
-        Ok(columns) => Ok(Record { line: *line, columns: columns.into_iter().map(column).collect() }),
-        Err(reason) => Err(Fault::new(*line, reason)),
-    }))
-}
-
-impl Table {
-    fn open(head: &[u8], input: Input, dialect: Dialect) -> Result<Self, Fault> {
-        let (delimiter, header_line) = find_header(head, &dialect.key_column)?;
-        if delimiter == b'\t' && dialect.null.as_deref() == Some(r"\N") {
-            return Err(Fault::new(header_line, format!("tabs with `\\N` are {COPY_TEXT}")));
-        }
-        let mut reader = csv::Reader::new(input, delimiter);
-        let names = loop {
-            match reader.next()? {
-                Some(row) if row.line < header_line => {}
-                row => break row.map(|row| row.cells).unwrap_or_default(),
-            }
-        };
-        let is_padded =
-            names.len() > 1 && names[1..].iter().all(|(name, is_quoted)| !is_quoted && name.starts_with(' '));
-        let mut header = Vec::<Arc<str>>::new();
-        for (name, is_quoted) in names {
-            let mut name = if is_quoted { name } else { name.trim().to_owned() };
-            if dialect.guards_formulas {
-                csv::unguard(&mut name);
-            }
-            if !name.is_empty() && header.iter().any(|earlier| **earlier == name) {
-                return Err(Fault::new(header_line, "the header has this column twice").in_column(&name));
-            }
-            header.push(name.into());
-        }
-        Ok(Self { reader, dialect, delimiter, header, header_line, is_padded })
-    }
-
+impl Lines {
     fn next(&mut self) -> Next {
-        loop {
-            let row = self.reader.next().map_err(|fault| self.with_name(fault))?;
-            let Some(row) = row else { return Ok(None) };
-            // Concatenated files repeat it. An export has no text without quotes.
-            let is_name = |((text, is_quoted), name): (&(String, bool), &Arc<str>)| {
-                !is_quoted && text.trim().trim_start_matches('\u{feff}') == &**name
-            };
-            if row.cells.len() < 2 || !row.cells.iter().zip(&self.header).all(is_name) {
-                return Ok(Some(self.record(row)));
-            }
-        }
-    }
-
-    fn with_name(&self, fault: Fault) -> Fault {
-        let number = fault.column.as_ref().and_then(|number| number.parse::<usize>().ok());
-        match number.and_then(|number| self.header.get(number - 1)).filter(|name| !name.is_empty()) {
-            Some(name) => fault.in_column(name),
-            None => fault,
-        }
-    }
-
-    fn record(&self, csv::Row { line, cells }: csv::Row) -> Result<Record, Fault> {
-        if let Some(name) = self.header.iter().skip(cells.len()).find(|name| !name.is_empty()) {
-            let reason = format!("the row ends after {} of {} columns", cells.len(), self.header.len());
-            return Err(Fault::new(line, reason).in_column(name));
-        }
-        let mut columns = Vec::with_capacity(cells.len());
-        for (at, (text, is_quoted)) in cells.into_iter().enumerate() {
-            match self.header.get(at).filter(|name| !name.is_empty()) {
-                Some(name) if self.delimiter == b'\t' && !is_quoted && has_escape(&text) => {
-                    let reason =
-                        format!("put it in quotes if its backslash is text; otherwise this is {COPY_TEXT}");
-                    return Err(Fault::new(line, reason).in_column(name));
+        let mut bytes = Vec::new();
+        while bytes.trim_ascii().is_empty() {
+            self.line += 1;
+            bytes.clear();
+            let read = self.input.by_ref().take(ROW_BYTES_MAX as u64 + 1).read_until(b'\n', &mut bytes);
+            match read.map_err(|error| unreadable(self.line, &error))? {
+                0 => return Ok(None),
+                _ if bytes.windows(3).any(|three| three == b"}\r{") => {
+                    return Err(Fault::new(
+                        self.line,
+                        "its lines end with CR alone: save the file with LF or CRLF",
+                    ));
                 }
-                Some(name) => {
-                    columns.push(Column { name: Arc::clone(name), cell: self.cell(text, is_quoted) });
-                }
-                None if text.trim().is_empty() => {}
-                None => {
-                    let reason = "the header has no name for it: put a text that has the delimiter in quotes";
-                    return Err(Fault::new(line, reason).in_column(&(at + 1).to_string()));
+                1..=ROW_BYTES_MAX => {}
+                _ => {
+                    return Err(Fault::new(
+                        self.line,
+                        format!("the line has more than {ROW_BYTES_MAX} bytes"),
+                    ));
                 }
             }
         }
-        Ok(Record { line, columns })
-    }
-
-    fn cell(&self, text: String, is_quoted: bool) -> Cell {
-        let mut text = if self.is_padded && !is_quoted { text.trim().to_owned() } else { text };
-        if !is_quoted && text.is_empty() {
-            return Cell::Empty;
-        }
-        if !is_quoted && self.dialect.null.as_ref() == Some(&text) {
-            return Cell::CsvNull;
-        }
-        if self.dialect.guards_formulas {
-            csv::unguard(&mut text);
-        }
-        Cell::Csv(text, is_quoted)
+        let text = str::from_utf8(&bytes).ok().filter(|text| !self.encoded.is_replaced(text));
+        // Files get concatenated.
+        let text = text.map(|text| text.trim_start_matches('\u{feff}'));
+        let line = self.line;
+        Ok(Some(match text.ok_or_else(|| NOT_TEXT.to_owned()).and_then(columns) {
+            Ok(columns) => Ok(Item::Row(Record { line, columns })),
+            Err(reason) => Err(Fault::new(line, reason)),
+        }))
     }
 }
 
-/// Whether it has one of the escapes that PostgreSQL writes.
-fn has_escape(text: &str) -> bool {
-    text.as_bytes().windows(2).any(|pair| pair[0] == b'\\' && br"\bfnrtv".contains(&pair[1]))
-}
-
-/// The delimiter and the line of the first row that names the key's column.
-fn find_header(head: &[u8], key_column: &str) -> Result<(u8, u64), Fault> {
-    let (mut found, mut widest, mut first_fault) = (Vec::new(), Vec::new(), None);
-    for delimiter in DELIMITERS {
-        let mut reader = csv::Reader::new(head, delimiter);
-        for _ in 0..TITLE_ROWS_MAX {
-            let Ok(Some(row)) = reader.next().map_err(|fault| _ = first_fault.get_or_insert(fault)) else {
-                break;
-            };
-            if position_of(&row.cells, key_column, |(name, _), is_it| is_it(name)).is_some() {
-                found.push((row.line, usize::MAX - row.cells.len(), delimiter));
-                break;
-            }
-            if row.cells.len() > widest.len() {
-                widest = row.cells;
-            }
-        }
-    }
-    match (found.into_iter().min_by_key(|(line, width, _)| (*line, *width)), first_fault) {
-        (Some((line, _, delimiter)), _) => Ok((delimiter, line)),
-        (None, Some(fault)) if widest.is_empty() => Err(fault),
-        (None, _) => {
-            let names = Vec::from_iter(widest.iter().map(|(name, _)| format!("`{name}`")));
-            let names = listed(&Vec::from_iter(names.iter().map(String::as_str)));
-            let reason = format!(
-                "no header has the column `{key_column}`: name the column of the keys with --key-column; the file begins with {names}"
-            );
-            Err(Fault::new(1, reason))
-        }
-    }
+/// The entries of a JSON object.
+pub(crate) fn columns(json: &str) -> Result<Vec<Column>, String> {
+    Ok(object(json)?.into_iter().map(|(name, cell)| Column { name: name.into(), cell }).collect())
 }
 
 impl Cell {
-    fn of_json(json: &RawValue) -> Result<Self, String> {
+    pub(super) fn of_json(json: &RawValue) -> Result<Self, String> {
         Ok(match json.get() {
             "null" => Self::Null,
             text if text.starts_with('"') => Self::Text(parse(text)?),
@@ -306,13 +227,13 @@ impl Cell {
     /// It is empty for a null.
     pub(crate) fn text(&self) -> &str {
         match self {
-            Self::Empty | Self::CsvNull | Self::Null => "",
-            Self::Csv(text, _) | Self::Text(text) | Self::Json(text) => text,
+            Self::Empty | Self::Blank | Self::Null => "",
+            Self::Doubtful(text) | Self::Csv(text, _) | Self::Text(text) | Self::Json(text) => text,
         }
     }
 
     pub(crate) fn is_null(&self) -> bool {
-        matches!(self, Self::Empty | Self::CsvNull | Self::Null)
+        matches!(self, Self::Empty | Self::Blank | Self::Null)
     }
 
     /// Whether it is like `1.23457E+17`, which a spreadsheet makes of a long row of digits.
@@ -374,11 +295,6 @@ impl<'a> Visitor<'a> for Object<'a> {
 
 pub(crate) const ROUNDED: &str =
     "may have lost digits in a spreadsheet: write all of them, or put the cell in quotes";
-const COPY_TEXT: &str =
-    "PostgreSQL's text format, whose escapes are not read: copy the table with `(format csv, header)`";
-/// The first wins a tie, which a file of one column is.
-const DELIMITERS: [u8; 4] = *b",;\t|";
-/// The rows that may precede the header, and the bytes in which it must end.
-const TITLE_ROWS_MAX: usize = 20;
+/// The bytes in which the header must end.
 const HEAD_BYTES: u64 = 256 << 10;
 const BUFFER_BYTES: usize = 64 << 10;

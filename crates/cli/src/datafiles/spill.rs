@@ -135,10 +135,10 @@ fn read_field(reader: &mut impl Read) -> io::Result<Vec<u8>> {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is for `map_err`")]
-fn explained(error: io::Error) -> io::Error {
+pub(crate) fn explained(error: io::Error) -> io::Error {
     let folder = std::env::temp_dir();
     io::Error::other(format!(
-        "cannot sort the rows in {}: {error}; TMPDIR chooses another folder",
+        "cannot keep the rows in {}: {error}; TMPDIR chooses another folder",
         folder.display()
     ))
 }

@@ -4,14 +4,30 @@ use ::values::signature::{Member, Structure, TimeKind};
 use proptest::prelude::*;
 
 use super::columns::Exported;
-use super::convert::Converter;
-use super::records::{Dialect, Record, Records};
+use super::convert::{Converter, Declared};
+use super::draft::Draft;
+use super::formulas::Guards;
+use super::records::{Item, Record, Records};
+use super::shape::Shape;
+use super::table::{Apostrophes, Dialect};
 use super::times::Calendar;
-use super::{Fault, KEY, ROW_BYTES_MAX, canonical, csv};
+use super::{Fault, KEY, ROW_BYTES_MAX, canonical, csv, is_same_name};
+
+fn dialect() -> Dialect {
+    Dialect { key_column: KEY.to_owned(), key_option: "--key-column", ..Dialect::default() }
+}
+
+/// Its rows, without titles and repeated headers.
+fn read_as(bytes: impl Into<Vec<u8>>, dialect: &Dialect) -> Result<Vec<Record>, Fault> {
+    let items = Records::open(Cursor::new(bytes.into()), dialect)?.collect::<Result<Vec<_>, _>>()?;
+    Ok(items
+        .into_iter()
+        .filter_map(|item| if let Item::Row(row) = item { Some(row) } else { None })
+        .collect())
+}
 
 fn read(bytes: impl Into<Vec<u8>>) -> Result<Vec<Record>, Fault> {
-    let dialect = Dialect { key_column: KEY.to_owned(), null: None, guards_formulas: true };
-    Records::open(Cursor::new(bytes.into()), &dialect)?.collect()
+    read_as(bytes, &dialect())
 }
 
 /// The key and the name of each row.
@@ -26,24 +42,25 @@ fn place_of_fault(bytes: impl Into<Vec<u8>>) -> (u64, Option<String>) {
     (line, column)
 }
 
-fn customer() -> Structure {
+fn customer() -> Shape {
     let member = |name: &str, of| Member { names: vec![name.to_owned()], of };
-    Structure::Struct(vec![
+    let structure = Structure::Struct(vec![
         member("zip", Structure::Text),
         member("units", Structure::Integer { min: 0, max: u64::MAX.into() }),
         member("total", Structure::Decimal),
         member("since", Structure::Time(TimeKind::SystemTime)),
         member("tags", Structure::List(Box::new(Structure::Any))),
-    ])
+    ]);
+    Shape::new(structure, &[])
 }
 
 /// The JSON of the first row, or the column of its first fault.
 fn converted(file: &str) -> Result<String, String> {
     let mut record = read(file).unwrap().remove(0);
     record.take(KEY);
-    let mut converter = Converter::new(Calendar::default(), None, !file.contains(';'));
+    let mut converter = Converter::new(Declared::default(), !file.contains(';'));
     let value = converter.record(&record, &customer());
-    value.map(|tree| tree.to_string()).map_err(|faults| faults[0].column.clone().unwrap())
+    value.map(|draft| draft.into_tree().to_string()).map_err(|faults| faults[0].column.clone().unwrap())
 }
 
 #[test]
@@ -54,8 +71,8 @@ fn a_table_is_the_same_however_it_was_saved() {
     let texts = [
         plain.to_owned(),
         format!("\u{feff}{plain}"),
-        plain.replace('\n', "\r\n"),
-        plain.replace('\n', "\r"),
+        "key,name\r\na,Zoë\r\nb,\"x\ny\"\r\n".to_owned(),
+        "key,name\ra,Zoë\rb,\"x\ny\"\r".to_owned(),
         plain.replace(',', ";"),
         plain.replace(',', "\t"),
         plain.trim_end().to_owned(),
@@ -83,6 +100,7 @@ fn a_broken_row_is_named_by_line_and_column() {
     assert_eq!(place_of_fault("key,name\na,\"two\nlines\"\n\nb,\"open\nc,d\n"), in_name(5));
     assert_eq!(place_of_fault("key,name\na,\"say \"hi\"\"\n"), in_name(2));
     assert_eq!(place_of_fault("key,name\na\n"), in_name(2));
+    assert_eq!(place_of_fault("key, name\na, \"Green tea\"\n"), in_name(2));
     assert_eq!(place_of_fault(&b"key,name\na,Zo\xeb\n"[..]), in_name(2));
     assert_eq!(place_of_fault("key,name,name\n"), in_name(1));
     assert_eq!(place_of_fault("key,name\na,Smith, Jo\n"), (2, Some("3".to_owned())));
@@ -92,9 +110,8 @@ fn a_broken_row_is_named_by_line_and_column() {
 #[test]
 fn a_row_without_an_end_is_not_read_to_its_end() {
     for start in ["key,name\na,\"", "{\"key\":\""] {
-        let dialect = Dialect { key_column: KEY.to_owned(), null: None, guards_formulas: true };
         let endless = std::io::Read::chain(start.as_bytes(), std::io::repeat(b'x'));
-        let fault = Records::open(endless, &dialect).unwrap().next().unwrap().unwrap_err();
+        let fault = Records::open(endless, &dialect()).unwrap().next().unwrap().unwrap_err();
         assert!(fault.reason.contains(&ROW_BYTES_MAX.to_string()), "{fault:?}");
     }
 }
@@ -122,24 +139,59 @@ fn a_cell_with_two_meanings_or_lost_digits_is_rejected() {
 }
 
 #[test]
-fn a_formula_is_exported_as_text_and_a_negative_decimal_as_it_is() {
-    for (text, cell) in
-        [("=1+1", r#""'=1+1""#), ("-A1", r#""'-A1""#), ("-inf", r#""'-inf""#), ("-1.50", r#""-1.50""#)]
-    {
-        let mut written = String::new();
-        csv::write_cell(&Exported::Text(text.to_owned()), true, &mut written);
-        assert_eq!(written, cell);
+fn a_line_break_in_quotes_is_data_and_counts_as_a_line() {
+    for end in ["\n", "\r\n", "\r"] {
+        let file = format!("key,name,номер{end}a,\"1\r\n2\r3\n\",{end}b,x,{end}");
+        assert_eq!(names(file.clone()), [["a", "1\r\n2\r3\n"], ["b", "x"]]);
+        assert_eq!(read(file).unwrap()[1].line, 6, "{end:?}");
     }
+}
+
+#[test]
+fn a_file_that_is_no_text_says_how_to_save_it() {
+    let wide = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    let half_a_pair = [wide("\u{feff}key,name\na,"), vec![0x3d, 0xd8], wide("b\n")].concat();
+    for file in [wide("key,name\na,b\n"), wide("{\"key\":1}"), half_a_pair] {
+        assert!(read(file).unwrap_err().reason.ends_with("save the file as UTF-8"));
+    }
+}
+
+#[test]
+fn only_what_joins_words_may_differ_in_a_name() {
+    assert!(is_same_name("Past due", "PastDue") && is_same_name(" line-1 ", "LINE_1"));
+    for (one, other) in [("B-", "B"), ("-A", "A"), ("_id", "id"), ("1-2", "12")] {
+        assert!(!is_same_name(one, other), "{one}");
+    }
+}
+
+#[test]
+fn an_apostrophe_before_a_formula_is_kept_or_removed_only_as_declared() {
+    let name = |mark: &str, apostrophes| {
+        let rows = read_as(format!("{mark}key,name\na,\"'=1;'=2\"\n"), &Dialect { apostrophes, ..dialect() });
+        rows.map_or_else(|fault| fault.reason, |rows| rows[0].columns[1].cell.text().to_owned())
+    };
+    assert!(name("", Apostrophes::Unknown).contains("--verbatim"));
+    assert_eq!(name("", Apostrophes::Text), "'=1;'=2");
+    assert_eq!(name("\u{feff}", Apostrophes::Guards(Guards::Marked)), "=1;=2");
+    assert!(name("", Apostrophes::Guards(Guards::Marked)).contains("--spreadsheet=leading"));
+    assert_eq!(name("", Apostrophes::Guards(Guards::Leading)), "=1;'=2");
+    assert_eq!(name("", Apostrophes::Guards(Guards::All)), "=1;=2");
 }
 
 /// The JSON of each row, or the first fault of the file.
 fn all_converted(file: &str, decimal_mark: Option<char>) -> Result<Vec<String>, Fault> {
     let calendar = Calendar { order: None, zone: Some(jiff::tz::TimeZone::UTC) };
-    let mut converter = Converter::new(calendar, decimal_mark, true);
+    let mut converter = Converter::new(Declared { calendar, decimal_mark, ..Declared::default() }, true);
     let mut rows = Vec::new();
     for mut record in read(file)? {
         record.take(KEY);
-        rows.push(converter.record(&record, &customer()).map_err(|mut faults| faults.remove(0))?.to_string());
+        rows.push(
+            converter
+                .record(&record, &customer())
+                .map_err(|mut faults| faults.remove(0))?
+                .into_tree()
+                .to_string(),
+        );
     }
     converter.doubt().map_or(Ok(rows), Err)
 }
@@ -169,7 +221,7 @@ fn a_file_with_two_decimal_marks_or_two_orders_of_dates_is_rejected() {
 fn the_text_format_of_postgresql_is_rejected() {
     assert!(read("key\tname\na\tx\\ny\n").unwrap_err().reason.contains("format csv"));
     assert_eq!(names("key\tname\na\t\"x\\ny\"\n"), [["a", r"x\ny"]]);
-    let dialect = Dialect { key_column: KEY.to_owned(), null: Some(r"\N".to_owned()), guards_formulas: true };
+    let dialect = Dialect { nulls: vec![r"\N".to_owned()], ..dialect() };
     let fault = Records::open(&b"key\tname\n"[..], &dialect).err().unwrap();
     assert!(fault.reason.contains("format csv"));
 }
@@ -185,8 +237,8 @@ fn only_equal_rows_have_the_same_canonical_form() {
     let form = |file: &str| {
         let mut record = read(file).unwrap().remove(0);
         record.take(KEY);
-        let value = Converter::new(Calendar::default(), None, true).record(&record, &customer());
-        canonical::value(value.unwrap(), &customer())
+        let value = Converter::new(Declared::default(), true).record(&record, &customer());
+        canonical::value(value.map(Draft::into_tree).unwrap(), &customer().structure)
     };
     let first = form("key,zip,total\na,1.0,10.50\n");
     for total in ["10.5", "010.5000", "\"1.05E+1\""] {
@@ -202,7 +254,8 @@ proptest! {
     fn every_text_survives_csv(text in "['=+@\"\r\n\t,; a1é-]{0,6}") {
         let mut file = "key,name\n\"a\",".to_owned();
         csv::write_cell(&Exported::Text(text.clone()), true, &mut file);
-        prop_assert_eq!(names(file), [["a".to_owned(), text]]);
+        let rows = read_as(file, &Dialect { apostrophes: Apostrophes::Guards(Guards::All), ..dialect() }).unwrap();
+        prop_assert_eq!(rows[0].columns[1].cell.text(), text);
     }
 
     #[test]
@@ -213,7 +266,7 @@ proptest! {
     ) {
         for mut record in read([start.as_bytes(), text.as_bytes(), &bytes].concat()).unwrap_or_default() {
             record.take(KEY);
-            let _any_outcome = Converter::new(Calendar::default(), None, true).record(&record, &customer());
+            let _any_outcome = Converter::new(Declared::default(), true).record(&record, &customer());
         }
     }
 }

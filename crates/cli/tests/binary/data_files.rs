@@ -1,8 +1,15 @@
 //! `durable export` and `durable import`, on the kinds of a program.
 
+mod cells;
 mod exporting;
 mod importing;
+mod kinds;
+mod meanings;
+mod postgres;
+mod registers;
+mod released;
 mod round_trip;
+mod varied_types;
 
 use std::fs;
 use std::sync::Arc;
@@ -11,7 +18,7 @@ use std::time::Duration;
 use clusterluck::app::prelude::*;
 use clusterluck::workflow::names::View;
 use rust_decimal::Decimal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::sync::watch;
 
@@ -80,12 +87,24 @@ struct Store {
 
 impl Store {
     async fn start() -> Self {
-        let (place, gate) = (Place::new(), Arc::new(watch::Sender::new(Gate::Closed)));
+        let app = App::new().server(ACCOUNTS).index(BY_INITIAL).server::<Holder>(HOLDERS);
+        Self::of(app.workflow(QUOTE, quote).signal(QUOTE, ACCEPT)).await
+    }
+
+    async fn of(app: App) -> Self {
+        Self::at(Place::new(), app).await
+    }
+
+    /// Restarts it with another build.
+    async fn deploy(self, app: App) -> Self {
+        self.node.shutdown(PATIENCE).await;
+        Self::at(self.place, app).await
+    }
+
+    async fn at(place: Place, app: App) -> Self {
+        let gate = Arc::new(watch::Sender::new(Gate::Closed));
         let builder = Cluster::builder("a").cookie_file(place.cookie()).data_dir(place.path().join("a"));
-        let app =
-            App::new().founder("a").shards(4).server(ACCOUNTS).index(BY_INITIAL).server::<Holder>(HOLDERS);
-        let app = app.workflow(QUOTE, quote).signal(QUOTE, ACCEPT).resource(Arc::clone(&gate));
-        let node = app.start(builder).await.unwrap();
+        let node = app.founder("a").shards(4).resource(Arc::clone(&gate)).start(builder).await.unwrap();
         node.store().ready(PATIENCE).await.unwrap();
         Self { node, gate, place }
     }
@@ -121,6 +140,21 @@ impl Store {
         let (data, has_succeeded) = self.answer(words).await;
         assert!(has_succeeded, "{words}: {data}");
         data
+    }
+
+    /// The line and the column of the first problem of an import, whose reason has these words.
+    async fn problem(&self, words: &str, reason: &str) -> Value {
+        let (data, has_succeeded) = self.answer(words).await;
+        let problem = &data["problems"][0];
+        assert!(!has_succeeded && problem["reason"].as_str().unwrap().contains(reason), "{words}: {data}");
+        json!([problem["line"], problem["column"]])
+    }
+
+    /// The file that an export prints.
+    async fn printed(&self, words: &str) -> String {
+        let run = self.run(&format!("export {words}")).await;
+        assert!(run.success, "{run:?}");
+        run.out
     }
 
     /// The rows that an export prints.

@@ -335,7 +335,7 @@ document! {
         time: Option<String>,
     }
     struct ExportedFile {
-        /// A kind, KIND/FIELD or workflow:KIND.
+        /// A kind, KIND/FIELD, register:NAME or workflow:KIND.
         name: String,
         path: String,
         rows: u64,
@@ -348,7 +348,7 @@ document! {
         rows: u64,
         /// The states or calls that have taken effect.
         stored: u64,
-        /// The keys that had a state, which is unchanged.
+        /// The keys that had the state of their row, or with --skip-existing another one.
         kept: u64,
         /// The states or calls that an earlier import or attempt has applied.
         repeated: u64,
@@ -356,6 +356,8 @@ document! {
         rejected: u64,
         /// The first 1,000.
         problems: Vec<ImportProblem>,
+        /// The first 1,000 lines and columns that were left out on purpose, such as a title.
+        skipped: Vec<ImportProblem>,
     }
     struct ImportProblem {
         file: String,

@@ -1,6 +1,11 @@
 //! `durable export`. It reads a backup of some kinds, sorts that on disk, and writes it as tables.
 
+mod layout;
+mod names;
+mod table;
 mod tables;
+mod typing;
+mod walk;
 mod writing;
 
 use std::collections::VecDeque;
@@ -17,8 +22,10 @@ use clusterluck::durable::Archive;
 use clusterluck::durable::export::{self, Archived, BackupReader, Piece, Selection};
 use tokio::task::spawn_blocking;
 
-use self::tables::Names;
-use self::writing::{Destination, FileFormat, Style};
+use self::names::Names;
+use self::table::{FileFormat, Formulas, Style};
+use self::writing::Destination;
+use super::types::{Types, with_types};
 use super::{PATIENCE, archive, documents};
 use crate::args::Options;
 use crate::client::{Session, without_effect};
@@ -31,7 +38,7 @@ use crate::values::{Location, Trimmed};
 
 #[derive(Debug, Args)]
 pub(super) struct Export {
-    /// A kind for its states, KIND/FIELD for the rows of a collection, or workflow:KIND for runs
+    /// A kind for its states, KIND/FIELD for the rows of a collection, register:NAME, or workflow:KIND for runs
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     /// The file to write; for several tables, a new folder [default: standard output]
@@ -46,9 +53,15 @@ pub(super) struct Export {
     /// Only the keys that begin with this
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// In CSV, put no apostrophe before a text that a spreadsheet would take for a formula
+    /// CSV for a database or a program: write a text as it is, even if a spreadsheet would compute it
     #[arg(long)]
     verbatim: bool,
+    /// CSV for a spreadsheet: put an apostrophe before such a text, and begin with a byte-order mark
+    #[arg(long, conflicts_with = "verbatim")]
+    spreadsheet: bool,
+    /// Export the values as they are stored, without their types, as from a backup
+    #[arg(long)]
+    as_stored: bool,
     /// Read this backup; it needs no node
     #[arg(long, value_name = "FILE", conflicts_with = "archive")]
     backup: Option<PathBuf>,
@@ -77,25 +90,42 @@ impl Export {
         let is_csv =
             self.to.as_deref().and_then(Path::extension).is_some_and(|end| end.eq_ignore_ascii_case("csv"));
         let unless_said = if is_csv { FileFormat::Csv } else { FileFormat::Jsonl };
-        let style = Style { format: self.format.unwrap_or(unless_said), guards_formulas: !self.verbatim };
+        let formulas = match (self.verbatim, self.spreadsheet) {
+            (true, _) => Formulas::Verbatim,
+            (_, true) => Formulas::Guarded,
+            _ => Formulas::Rejected,
+        };
+        let style = Style { format: self.format.unwrap_or(unless_said), formulas };
+        ensure!(
+            !self.spreadsheet || style.format == FileFormat::Csv,
+            "--spreadsheet needs CSV: give --format csv"
+        );
         let destination = Destination::prepare(self.to.as_deref(), is_folder)?;
         let selection = names.selection(&self.prefix);
-        let (spill, time) = match (self.backup, &self.archive) {
-            (Some(path), _) => (spawn_blocking(move || read_file(&path, &selection, format)).await??, None),
+        let write = move |spill: Spill, types: Option<&Types>| {
+            destination
+                .write(tables::fill(&mut spill.finish()?, (&names, types), style, format)?, style.format)
+        };
+        let (files, time) = match (self.backup, &self.archive) {
+            (Some(path), _) => {
+                (spawn_blocking(move || write(read_file(&path, &selection, format)?, None)).await??, None)
+            }
             (_, Some(archive)) => {
                 let time = self.at.map(|time_ms| UNIX_EPOCH + Duration::from_millis(time_ms));
                 let (spill, time) = read_archive(archive, time, &selection, format).await?;
-                (spill, Some(shown_time(time)))
+                (spawn_blocking(move || write(spill, None)).await??, Some(shown_time(time)))
             }
             (None, None) => {
-                let session = Session::open(options, format).await?;
-                let spill = read_store(&session, selection).await.map_err(without_effect);
+                let (session, has_types) = (Session::open(options, format).await?, !self.as_stored);
+                let exporting = async {
+                    let spill = read_store(&session, selection).await?;
+                    with_types(&session, move |types| write(spill, has_types.then_some(types))).await
+                };
+                let files = exporting.await.map_err(without_effect);
                 session.close().await;
-                (spill?, None)
+                (files?, None)
             }
         };
-        let files =
-            spawn_blocking(move || destination.write(&mut spill.finish()?, &names, style, format)).await??;
         if self.to.is_none() {
             return Ok(Answer::printed());
         }

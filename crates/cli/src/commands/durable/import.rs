@@ -1,93 +1,69 @@
 //! `durable import`. It converts and sorts all rows, has the store check them, and only then stores any.
 
 mod batches;
+mod files;
+mod headers;
 mod reading;
+mod repeats;
 mod report;
+mod row;
+mod settling;
 
-use std::fs;
 use std::hash::{BuildHasher, RandomState};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ::values::signature::Structure;
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
-use clusterluck::control::{DescribeImport, ImportRows};
+use clusterluck::control::DescribeImport;
 use clusterluck::durable::import::{Action, Batch, Outcome, Target};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use jiff::tz::TimeZone;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use self::batches::Packed;
-use self::reading::{InputFile, Opened};
-use self::report::Report;
-use super::PATIENCE;
+use self::files::{InputFile, Opened, Reading, files_in, pair};
+use self::reading::FirstPass;
+use self::report::{Report, Tolerance};
+use super::types::{self, file_stem, is_register, stored_name, with_types};
 use crate::client::{Session, without_effect};
-use crate::datafiles::KEY;
+use crate::datafiles::records::Item;
 use crate::datafiles::spill::Sorted;
-use crate::datafiles::times::{DateOrder, zone};
 use crate::output::Answer;
 use crate::progress_bar::ProgressBar;
 use crate::render::text::counted;
 
 #[derive(Debug, Args)]
 pub(super) struct Import {
-    /// The kind of servers
+    /// The kind of servers, or register:NAME
     kind: String,
     /// JSON Lines or CSV, or a folder that `export` wrote; `-` is standard input
     file: PathBuf,
     /// The rows of one of the states' collections
     #[arg(long, value_name = "FIELD=FILE", value_parser = pair)]
     rows: Vec<(String, String)>,
-    /// Call this method for each row, with the columns as its arguments
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["rows", "replace"])]
+    /// Call this method for each row, with the columns as its arguments; it needs --id
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["rows", "replace", "skip_existing", "state_version", "value_type"])]
     method: Option<String>,
     /// Replace the state and the collections of a key that exists
     #[arg(long)]
     replace: bool,
+    /// Skip the row of a key that has another state
+    #[arg(long, conflicts_with = "replace")]
+    skip_existing: bool,
     /// Check all rows, and store none
     #[arg(long)]
     dry_run: bool,
-    /// With --method or --replace: skip only the rows that an import with this NAME has applied
-    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
-    id: String,
+    /// The name of this import; a row that an import with this name has applied is skipped
+    #[arg(long, value_name = "NAME")]
+    id: Option<String>,
+    /// The type of the values of registers that no node declares
+    #[arg(long, value_name = "TYPE", value_parser = ["json", "string", "bool", "i64", "u64", "f64", "bytes", "unit"])]
+    value_type: Option<String>,
     #[command(flatten)]
     reading: Reading,
-}
-
-/// How the files are read.
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Reading the files")]
-struct Reading {
-    /// The column with the keys
-    #[arg(long, value_name = "COLUMN", default_value = KEY)]
-    key_column: String,
-    /// The same in the files of --rows
-    #[arg(long, value_name = "COLUMN", default_value = KEY)]
-    rows_key_column: String,
-    /// Give a column to a field with another name
-    #[arg(long, value_name = "COLUMN=FIELD", value_parser = pair)]
-    rename: Vec<(String, String)>,
-    /// Leave a column out
-    #[arg(long, value_name = "COLUMN")]
-    ignore: Vec<String>,
-    /// A cell that stands for null unless it is in quotes, such as NULL
-    #[arg(long, value_name = "TEXT")]
-    null: Option<String>,
-    /// The decimal mark, for numbers such as 1,234
-    #[arg(long, value_name = "MARK", value_parser = [".", ","])]
-    decimal_mark: Option<String>,
-    /// What comes first in dates such as 01/02/2026
-    #[arg(long, value_name = "ORDER")]
-    date_order: Option<DateOrder>,
-    /// The zone of times without an offset, such as UTC or Europe/Berlin
-    #[arg(long, value_name = "ZONE", value_parser = zone)]
-    time_zone: Option<TimeZone>,
-    /// In CSV, keep an apostrophe before a text that begins like a formula
-    #[arg(long)]
-    verbatim: bool,
 }
 
 /// What all passes of an import share.
@@ -107,14 +83,14 @@ impl Import {
 
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let is_dry_run = self.dry_run;
-        let repetition = if self.replace && self.id.is_empty() {
+        let repetition = if self.replace && self.id.is_none() {
             "replaces all its keys again"
         } else {
             "applies no row twice"
         };
         let checked = self.check(session).await.map_err(without_effect).context("nothing was stored")?;
         let (mut report, rows) = checked;
-        let Some((plan, sorted)) = rows.filter(|_| !is_dry_run && !report.has_problems()) else {
+        let Some((plan, sorted)) = rows.filter(|_| !is_dry_run && !report.is_blocked()) else {
             return Ok(report.answer(is_dry_run, false));
         };
         match pass(session, &plan, sorted, false, &mut report).await {
@@ -128,8 +104,13 @@ impl Import {
 
     /// It returns no rows if a file cannot be read to its end.
     async fn check(self, session: &Session) -> Result<(Report, Option<(Arc<Plan>, Sorted)>)> {
-        let (files, reading, format) = (self.files()?, Arc::new(self.reading), session.format);
-        let mut report = Report::new(&files);
+        let kind = stored_name(&self.kind);
+        self.check_options(&kind)?;
+        let (files, reading, format) = (self.files(&kind)?, Arc::new(self.reading), session.format);
+        reading.check(&files)?;
+        let of_later_changes = self.skip_existing || self.id.is_some();
+        let mut report =
+            Report::new(&files, Tolerance { of_other_states: self.skip_existing, of_later_changes });
         let (first, options) = (files[0].clone(), Arc::clone(&reading));
         let opened = match spawn_blocking(move || Opened::new(&first, &options)).await?? {
             Ok(opened) => opened,
@@ -139,39 +120,58 @@ impl Import {
             }
         };
         // The kind makes the first state of this key, and may expect a certain form of key.
-        let key = opened.first_key(&reading).unwrap_or_else(|| "example".to_owned());
-        let describe = DescribeImport { kind: self.kind.clone(), key, method: self.method.clone() };
-        let target: Target = serde_json::from_str(&session.ask_on_within(None, &describe, PATIENCE).await?)?;
+        let key = first_key(&opened, reading.key_column(&files[0]).0).unwrap_or_else(|| "example".to_owned());
+        let method = self.method.clone().or_else(|| self.value_type.clone());
+        let target = types::describe(session, &DescribeImport { kind: kind.clone(), key, method }).await?;
+        let target = target.context(UNDECLARED)?;
         for (field, _) in &self.rows {
             check_collection(field, &target)?;
         }
         if self.replace {
             check_nothing_is_lost(&files, &target)?;
         }
-        // Otherwise a state that an earlier import has stored would not replace a later one.
-        let id = match self.replace && self.id.is_empty() {
-            true => format!("run {:016x}", RandomState::new().hash_one(())),
-            false => self.id,
+        let id = match self.id {
+            // Otherwise a state that an earlier import has stored would not replace a later one.
+            None if self.replace => format!("run {:016x}", RandomState::new().hash_one(())),
+            id => id.unwrap_or_default(),
         };
         let action = match self.method {
             Some(method) => Action::Call { method, is_cast: target.is_cast },
+            None if is_register(&kind) => {
+                Action::SetRegister { value_type: self.value_type, replaces: self.replace }
+            }
             None if self.replace => Action::Replace,
             None => Action::Insert,
         };
-        let plan = Arc::new(Plan { kind: self.kind, action, id, target, files });
+        let plan = Arc::new(Plan { kind, action, id, target, files });
         let planned = Arc::clone(&plan);
-        let read = move || {
-            reading::read_all(opened, &planned, &reading, &mut report, format).map(|sorted| (report, sorted))
-        };
-        let (mut report, sorted) = spawn_blocking(read).await??;
+        let (mut report, sorted) = with_types(session, move |types| {
+            let sorted = FirstPass::new(&planned, &reading, types, &mut report).run(opened, format)?;
+            Ok((report, sorted))
+        })
+        .await?;
         let Some(sorted) = sorted else { return Ok((report, None)) };
         let sorted = pass(session, &plan, sorted, true, &mut report).await?;
         Ok((report, Some((plan, sorted))))
     }
 
-    fn files(&self) -> Result<Vec<InputFile>> {
+    fn check_options(&self, kind: &str) -> Result<()> {
+        ensure!(self.method.is_none() || self.id.is_some(), NO_ID);
+        match is_register(kind) {
+            true => ensure!(
+                self.method.is_none() && self.rows.is_empty(),
+                "registers have no methods or collections"
+            ),
+            false => {
+                ensure!(self.value_type.is_none(), "--value-type is for registers: write `register:NAME`")
+            }
+        }
+        Ok(())
+    }
+
+    fn files(&self, kind: &str) -> Result<Vec<InputFile>> {
         let mut files = match self.file.is_dir() {
-            true => files_in(&self.file, &self.kind)?,
+            true => files_in(&self.file, &file_stem(kind))?,
             false => vec![InputFile { path: self.file.clone(), field: None }],
         };
         ensure!(
@@ -189,6 +189,11 @@ impl Import {
         ensure!(files.len() <= FILES_MAX, "there are more than {FILES_MAX} files");
         Ok(files)
     }
+}
+
+fn first_key(opened: &Opened, key_column: &str) -> Option<String> {
+    let Some(Ok(Item::Row(record))) = opened.first.last() else { return None };
+    row::key_of(&record.clone().take(key_column)?).ok()
 }
 
 /// A stored state may have a collection that a new one lacks, such as one in an `Option`. Its rows are checked with their state.
@@ -226,29 +231,6 @@ fn of_batch(error: anyhow::Error) -> anyhow::Error {
     if cause == text { error } else { anyhow!("{cause}") }
 }
 
-/// The files that an export has written for a kind.
-fn files_in(folder: &Path, kind: &str) -> Result<Vec<InputFile>> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))? {
-        let path = entry?.path();
-        let is_table = path.extension().is_some_and(|extension| extension == "csv" || extension == "jsonl");
-        match path.file_stem().and_then(|name| name.to_str()?.strip_prefix(kind)).filter(|_| is_table) {
-            Some("") => files.push(InputFile { path, field: None }),
-            Some(rest) if rest.starts_with('.') => {
-                files.push(InputFile { field: Some(rest[1..].to_owned()), path });
-            }
-            _ => {}
-        }
-    }
-    files.sort_by(|one, other| one.field.cmp(&other.field));
-    if let Some([one, other]) = files.windows(2).find(|pair| pair[0].field == pair[1].field) {
-        bail!("{} and {} are the same table: remove one", one.path.display(), other.path.display());
-    }
-    let has_states = files.first().is_some_and(|file| file.field.is_none());
-    ensure!(has_states, "{} has neither {kind}.jsonl nor {kind}.csv", folder.display());
-    Ok(files)
-}
-
 /// Sends all rows to the store, a few batches at a time.
 async fn pass(
     session: &Session,
@@ -258,8 +240,9 @@ async fn pass(
     report: &mut Report,
 ) -> Result<Sorted> {
     let (all, planned, (sender, mut batches)) = (sorted.entries, Arc::clone(plan), mpsc::channel(1));
+    let done = report.done();
     let packing = spawn_blocking(move || {
-        batches::pack(&mut sorted, &planned, &mut |packed| sender.blocking_send(packed).is_ok())
+        batches::pack(&mut sorted, (&planned, &done), &mut |packed| sender.blocking_send(packed).is_ok())
             .map(|()| sorted)
     });
     let (mut running, mut bar, mut last) = (FuturesOrdered::new(), ProgressBar::new(session.format), None);
@@ -272,7 +255,7 @@ async fn pass(
             let (packed, outcomes): (Packed, Vec<Outcome>) = sent?;
             bar.show(packed.entries_done, all, || if is_dry_run { "checking" } else { "storing" }.to_owned());
             last = outcomes.last().cloned().or(last);
-            report.add(packed, outcomes);
+            report.add(packed, outcomes, is_dry_run);
         }
         let Some(mut packed) = next else { return packing.await? };
         if packed.continues_key && !is_dry_run && !matches!(plan.action, Action::Call { .. }) {
@@ -290,19 +273,12 @@ async fn send(
 ) -> Result<(Packed, Vec<Outcome>)> {
     let rows = std::mem::take(&mut packed.rows);
     let batch = Batch { kind: plan.kind.clone(), action: plan.action.clone(), is_dry_run, rows };
-    let wait_ms = session.timeout_ms().saturating_add(PATIENCE.as_secs() * 1_000);
-    let command = ImportRows { batch: postcard::to_allocvec(&batch)?, wait_ms };
-    let outcomes: Vec<Outcome> =
-        postcard::from_bytes(&session.ask_on_within(None, &command, PATIENCE).await?)?;
-    ensure!(outcomes.len() == packed.origins.len(), "the node has not answered for every row");
-    Ok((packed, outcomes))
+    Ok((packed, types::execute(session, &batch).await?))
 }
 
-fn pair(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').ok_or("expected two names with `=` between them")?;
-    Ok((name.to_owned(), value.to_owned()))
-}
-
+const NO_ID: &str = "--method needs --id, such as `--id fees-2030-01`: an import skips the calls that one with the same id has applied";
+const UNDECLARED: &str =
+    "no node declares these registers: add them with `App::register`, or give --value-type";
 /// Enough that the store works on some while the others travel.
 const BATCHES_AT_ONCE: usize = 4;
 /// As many as an export writes.

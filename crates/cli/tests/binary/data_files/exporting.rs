@@ -59,18 +59,18 @@ async fn states_rows_and_runs_are_tables_of_one_folder() {
     eventually("the view is set", async || store.exported("workflow:quote").await[1]["view"] == "10.50")
         .await;
 
-    store.data("export accounts workflow:quote --with-rows --format csv --to all").await;
+    store.data("export accounts workflow:quote --with-rows --format csv --spreadsheet --to all").await;
     let sizes = r#""{""$log"":{""first"":0,""next"":1}}","{""$map"":{""len"":1}}""#;
     assert_eq!(
         store.read("all/accounts.csv"),
-        format!("key,owner,cents,notes,limits\n\"ada\",\"\",5,{sizes}\n")
+        format!("\u{feff}key,owner,cents,notes,limits\n\"ada\",\"\",5,{sizes}\n")
     );
-    assert_eq!(store.read("all/accounts.notes.csv"), "key,entry,value\n\"ada\",0,\"'=1+1\"\n");
-    assert_eq!(store.read("all/accounts.limits.csv"), "key,entry,value\n\"ada\",7,\"10.50\"\n");
+    assert_eq!(store.read("all/accounts.notes.csv"), "\u{feff}key,entry,value\n\"ada\",0,\"'=1+1\"\n");
+    assert_eq!(store.read("all/accounts.limits.csv"), "\u{feff}key,entry,value\n\"ada\",7,\"10.50\"\n");
     assert!(
         store
             .read("all/workflow-quote.csv")
-            .starts_with("key,status,label,started,ended,result,error,view\n")
+            .starts_with("\u{feff}key,status,label,started,ended,result,error,view\n")
     );
     let runs = store.exported("workflow:quote").await;
     let shown = Vec::from_iter(runs.iter().map(|run| json!([run["key"], run["status"], run["result"]])));
@@ -84,7 +84,8 @@ async fn a_backup_exports_what_the_store_had_and_a_damaged_one_leaves_the_old_fi
     for key in ["acme/ada", "acme/bob", "other"] {
         store.add(key, 5).await;
     }
-    let then = store.exported("accounts --prefix acme/").await;
+    let then = store.exported("accounts --prefix acme/ --as-stored").await;
+    assert_eq!(then[0]["$version"], 1);
     assert_eq!(then.len(), 2);
     store.data("backup store.backup").await;
     store.add("acme/ada", 1).await;

@@ -52,8 +52,12 @@ async fn a_killed_import_of_states_is_completed_by_its_repetition_and_undoes_no_
         kill_midway(&store, words).await;
         store.add("0000", 10).await;
 
-        let [stored, kept, repeated] = counts(&store.data(words).await);
-        assert!(stored > 0 && kept + repeated > 0 && stored + kept + repeated == ROWS as u64);
+        let (answer, has_succeeded) = store.answer(words).await;
+        // Without an id, the changed key is named, because the store does not have its row.
+        let changed = if words.contains("--id") { json!([]) } else { json!([[2, null]]) };
+        assert_eq!((places(&answer), has_succeeded), (changed, words.contains("--id")));
+        let [stored, kept, repeated] = counts(&answer);
+        assert!(stored > 0 && kept == 0 && stored + repeated + u64::from(!has_succeeded) == ROWS as u64);
         assert_eq!(store.balances().await, [vec![11], vec![1; ROWS - 1]].concat(), "{words}");
     }
 }
@@ -61,7 +65,7 @@ async fn a_killed_import_of_states_is_completed_by_its_repetition_and_undoes_no_
 #[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_import_of_calls_that_is_repeated_applies_each_row_once() {
-    let (store, words) = (Store::start().await, "import accounts in.csv --method add");
+    let (store, words) = (Store::start().await, "import accounts in.csv --method add --id may");
     // Equal rows are separate calls.
     store.write("in.csv", &table("key,cents", ROWS, |row| format!("{:04},1", row % (ROWS / 5))));
     kill_midway(&store, words).await;
@@ -75,16 +79,17 @@ async fn a_killed_import_of_calls_that_is_repeated_applies_each_row_once() {
 async fn calls_count_again_only_under_a_new_id_and_a_refusal_names_its_line() {
     let store = Store::start().await;
     store.write("in.csv", &format!("key,cents\nada,2\nada,{}\nada,2\n", i64::MAX));
-    for (more, expected, balance) in [("", [2, 0, 0], 4), ("", [0, 0, 2], 4), (" --id may", [2, 0, 0], 8)] {
+    assert!(store.run("import accounts in.csv --method add").await.failure().contains("--method needs --id"));
+    for (id, expected, balance) in [("april", [2, 0, 0], 4), ("april", [0, 0, 2], 4), ("may", [2, 0, 0], 8)] {
         let (answer, has_succeeded) =
-            store.answer(&format!("import accounts in.csv --method add{more}")).await;
+            store.answer(&format!("import accounts in.csv --method add --id {id}")).await;
         assert_eq!((counts(&answer), places(&answer), has_succeeded), (expected, json!([[3, null]]), false));
         assert_eq!(store.balances().await, [balance]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_existing_key_stays_unless_it_is_replaced_and_indexes_follow() {
+async fn a_key_with_another_state_is_a_bad_row_unless_it_is_skipped_or_replaced_and_indexes_follow() {
     let store = Store::start().await;
     let owned = async || {
         let found = store.node.get(BY_INITIAL).prefix(&"A").timeout(PATIENCE).take(10).await;
@@ -93,10 +98,12 @@ async fn an_existing_key_stays_unless_it_is_replaced_and_indexes_follow() {
     store.add("a", 5).await;
     store.write("in.csv", "\u{feff}Id;Owner;Amount\r\na;Ada;1\r\nb;Ada;2\r\n");
     let words = "import accounts in.csv --key-column id --rename amount=cents";
-    store.data(&format!("{words} --dry-run")).await;
+    assert_eq!(store.problem(words, "--replace").await, json!([2, null]));
+    store.data(&format!("{words} --skip-existing --dry-run")).await;
     assert_eq!(store.balances().await, [5]);
 
-    assert_eq!(counts(&store.data(words).await), [1, 1, 0]);
+    let answer = store.data(&format!("{words} --skip-existing")).await;
+    assert_eq!((counts(&answer), &answer["skipped"][0]["line"]), ([1, 1, 0], &json!(2)));
     assert_eq!((store.balances().await, owned().await), (vec![5, 2], 1));
     store.write("none.csv", "key\n");
     assert_eq!(counts(&store.data(&format!("{words} {REPLACE}")).await), [2, 0, 0]);
@@ -117,7 +124,10 @@ async fn a_call_is_a_repeat_in_any_order_of_columns_unless_an_ignored_cell_diffe
         ("key,txn,text,limit\nada,1002,a,10.50\n", [1, 0, 0]),
     ] {
         store.write("in.csv", file);
-        assert_eq!(counts(&store.data("import accounts in.csv --method note --ignore txn").await), expected);
+        assert_eq!(
+            counts(&store.data("import accounts in.csv --method note --id may --ignore txn").await),
+            expected
+        );
     }
     assert_eq!(store.exported("accounts/notes").await.len(), 2);
 }
@@ -147,9 +157,9 @@ async fn a_spelling_of_null_needs_its_option_and_a_rounded_key_is_rejected() {
     let (answer, _) = store.answer("import accounts in.csv").await;
     assert_eq!(places(&answer), json!([[2, "owner"], [3, "owner"], [5, "key"]]));
 
-    // `notes` has a default, and `owner` has none.
-    store.write("in.csv", "key,owner,cents,notes\na,Ada,1,NULL\nb,NULL,1,NULL\n");
-    assert_eq!(places(&store.answer("import accounts in.csv --null NULL").await.0), json!([[3, "owner"]]));
+    store.write("in.csv", "key,owner,cents,notes\na,Ada,1,NULL\nb,NULL,1,NULL\nc,\\N,1,NULL\n");
+    let (answer, _) = store.answer("import accounts in.csv --null NULL").await;
+    assert_eq!(places(&answer), json!([[3, "owner"], [4, "owner"]]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -215,4 +225,61 @@ async fn the_runbook_corrects_one_key_and_keeps_its_rows() {
 
     assert_eq!(store.balances().await, [50, 7]);
     assert_eq!(store.exported("accounts/notes").await[0]["value"], "kept");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_import_revives_no_key_also_after_a_split() {
+    const KEYS: usize = 300;
+    let (store, words) = (Store::start().await, "import accounts in.csv");
+    store.write("in.csv", &table("key,owner,cents", KEYS, |key| format!("{key:03},Ada,1")));
+    assert_eq!(counts(&store.data(words).await), [300, 0, 0]);
+    assert_eq!(counts(&store.data(words).await), [0, 0, 300]);
+
+    store.node.store().split(0, 2).await.unwrap();
+    eventually("the shard has split", async || store.node.store().status().unwrap().shards.len() == 5).await;
+    store.data("delete accounts --prefix 0 --yes").await;
+    store.write("in.csv", &table("key,owner,cents", KEYS + 1, |key| format!("{key:03},Ada,1")));
+    let (answer, has_succeeded) = store.answer(words).await;
+    assert_eq!((counts(&answer), &answer["rejected"], has_succeeded), ([1, 0, 200], &json!(100), false));
+    assert_eq!(store.balances().await.len(), 201);
+
+    assert_eq!(counts(&store.data(&format!("{words} --id again")).await), [100, 201, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_is_the_same_only_if_its_rows_are() {
+    let store = Store::start().await;
+    store.node.get(ACCOUNTS).key("ada").note("a".to_owned(), 1.into()).timeout(PATIENCE).await.unwrap();
+    store.data("export accounts --with-rows --to all").await;
+    assert_eq!(counts(&store.data("import accounts all").await), [0, 1, 0]);
+
+    store.write("all/accounts.notes.jsonl", r#"{"key":"ada","entry":0,"value":"b"}"#);
+    assert_eq!(store.problem("import accounts all", "another state").await, json!([1, null]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_without_its_key_column_names_the_option_for_that_file() {
+    let store = Store::start().await;
+    store.write("in.csv", "id,owner,cents\n7,Ada,1\n");
+    store.write("notes.csv", "id,value\n7,y\n");
+    store.problem("import accounts in.csv --key-column id --rows notes=notes.csv", "--rows-key-column").await;
+
+    store.write("in.csv", "7;Ada;1\n");
+    store.write("notes.csv", "y,7\n");
+    store.problem("import accounts in.csv", "--columns").await;
+    store.data("import accounts in.csv --columns key,owner,cents --rows notes=notes.csv --columns notes=value,key").await;
+    assert_eq!(
+        (store.balances().await, &store.exported("accounts/notes").await[0]["value"]),
+        (vec![1], &json!("y"))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_argument_is_named_by_its_column() {
+    let store = Store::start().await;
+    store.write("in.csv", "key,text,limit\nada,a,1.00000000000000000000000000000001\n");
+    assert_eq!(
+        store.problem("import accounts in.csv --method note --id may", "rounded").await,
+        json!([2, "limit"])
+    );
 }

@@ -129,9 +129,9 @@ async fn assert_round_trip(keys: usize) {
     }
     for format in ["jsonl", "csv"] {
         let copy = Store::start().await;
-        source.data(&format!("export holders --with-rows --format {format} --to {format}")).await;
+        source.data(&format!("export holders --with-rows --format {format} --verbatim --to {format}")).await;
         std::fs::rename(source.place.path().join(format), copy.place.path().join(format)).unwrap();
-        copy.data(&format!("import holders {format}")).await;
+        copy.data(&format!("import holders {format} --verbatim")).await;
         for key in cases.keys() {
             let all =
                 async |store: &Store| store.node.get(HOLDERS).key(key).all().timeout(PATIENCE).await.unwrap();

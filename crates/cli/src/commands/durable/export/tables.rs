@@ -1,157 +1,177 @@
-//! Turns the sorted pieces of an export into the rows of its tables.
+//! Fills the tables of an export.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
-use ::values::stored::Tree;
-use anyhow::{Context, Result, ensure};
-use clusterluck::durable::export::{Selection, State};
-use clusterluck::workflow::{ExportedRun, KIND_PREFIX, Payload};
+use anyhow::{Result, bail, ensure};
+use clusterluck::workflow::KIND_PREFIX;
 
-use crate::clock::rfc_3339;
-use crate::datafiles::columns::{self, Columns, Exported};
-use crate::datafiles::spill::{Entry, Sorted};
-use crate::datafiles::{ENTRY, KEY};
+use super::names::{Names, kind_of};
+use super::table::{FileFormat, Style, Table};
+use super::typing::{Typed, Typing};
+use super::walk::{Content, Row, Visitor, Walk};
+use crate::commands::durable::types::{Types, shown_name};
+use crate::datafiles::spill::Sorted;
+use crate::datafiles::{COLUMNS_MAX, VALUE, columns};
+use crate::output::{self, Format};
 use crate::progress_bar::ProgressBar;
+use crate::render::text::{count, listed};
 
-/// The tables that were asked for. The name of one is a kind, or a kind, a slash and a collection's field.
-pub(super) struct Names {
-    pub(super) tables: BTreeSet<String>,
-    /// Each kind has a table for each of its collections too.
-    with_rows: bool,
-    /// No node has confirmed that the kinds exist, so one without keys may be mistyped.
-    pub(super) are_unchecked: bool,
+struct Tables<'a> {
+    style: Style,
+    survey: Survey,
+    tables: BTreeMap<String, Table<'a>>,
+    /// Some that keys have, and that are not exported.
+    other_collections: BTreeSet<String>,
+    /// The first ones, and the number of all.
+    keys_with_nul: (Vec<String>, u64),
 }
 
-/// What [`Names::walk`] finds.
-pub(super) enum Found<'a> {
-    /// A key of this kind has this collection, which may be empty.
-    Collection(&'a str, &'a str),
-    /// A row of a table, with the version of its type if it is a state.
-    Row(&'a str, Option<u128>, Columns),
-}
+/// The columns of the tables without a type, as their rows have them.
+#[derive(Default)]
+struct Survey(BTreeMap<String, Vec<String>>);
 
-impl Names {
-    pub(super) fn parse(names: &[String], with_rows: bool) -> Result<Self> {
-        for name in names {
-            let kind = kind_of(name);
-            ensure!(
-                !kind.starts_with('$'),
-                "registers cannot be exported, only the states of durable servers"
-            );
-            ensure!(
-                (1..=KIND_BYTES_MAX).contains(&kind.len()),
-                "`{name}` does not begin with the name of a kind"
-            );
-            ensure!(
-                kind == name || !kind.starts_with(KIND_PREFIX),
-                "a workflow has only its runs: export `{kind}`"
-            );
+/// Without `types`, the values are exported as they are stored.
+pub(super) fn fill<'a>(
+    sorted: &mut Sorted,
+    (names, types): (&Names, Option<&'a Types>),
+    style: Style,
+    format: Format,
+) -> Result<BTreeMap<String, Table<'a>>> {
+    let (mut survey, mut typing) = (Survey::default(), Typing::new(types));
+    if types.is_none() && style.format == FileFormat::Csv {
+        let walk = Walk { names, typing: &mut typing, visitor: &mut survey };
+        walk.run(sorted, &mut ProgressBar::new(format), "finding the columns")?;
+    }
+    let (tables, other_collections, keys_with_nul) = Default::default();
+    let mut tables = Tables { style, survey, tables, other_collections, keys_with_nul };
+    Walk { names, typing: &mut typing, visitor: &mut tables }.run(
+        sorted,
+        &mut ProgressBar::new(format),
+        "writing",
+    )?;
+    for name in &names.tables {
+        if !tables.tables.contains_key(name) {
+            tables.add_empty(name, names, &mut typing)?;
         }
-        Ok(Self { tables: names.iter().cloned().collect(), with_rows, are_unchecked: false })
     }
+    let (keys, all) = tables.keys_with_nul;
+    for key in &keys {
+        output::warn(&format!("`{key}` has a NUL, which PostgreSQL cannot load"));
+    }
+    if all > keys.len() as u64 {
+        output::warn(&format!("{} more keys have a NUL", count(all - keys.len() as u64)));
+    }
+    Ok(tables.tables)
+}
 
-    pub(super) fn selection(&self, prefix: &str) -> Selection {
-        let kinds = |is_wanted: &dyn Fn(&str) -> bool| {
-            let wanted =
-                self.tables.iter().filter(|name| is_wanted(name)).map(|name| kind_of(name).to_owned());
-            Vec::from_iter(BTreeSet::from_iter(wanted))
+impl<'a> Tables<'a> {
+    /// Adds a table that no key has, unless its name seems to be mistyped.
+    fn add_empty(&mut self, name: &str, names: &Names, typing: &mut Typing<'a>) -> Result<()> {
+        let kind = kind_of(name);
+        let of_kind = if kind.starts_with(KIND_PREFIX) { None } else { typing.of_kind(kind, ANY_KEY)? };
+        let of_type = Vec::from_iter(
+            of_kind.iter().flat_map(|typed| typed.collections()).map(|field| format!("{kind}/{field}")),
+        );
+        let Some((_, field)) = name.split_once('/') else {
+            ensure!(
+                !names.are_unchecked,
+                "found no key of `{}`: check the name, and any --prefix",
+                shown_name(name)
+            );
+            output::warn(&format!("`{}` has no rows", shown_name(name)));
+            for collection in of_type
+                .iter()
+                .filter(|collection| names.has(collection) && !names.tables.contains(*collection))
+            {
+                self.table(
+                    collection,
+                    typing.of_collection((kind, &collection[kind.len() + 1..]), ANY_KEY, None)?.as_ref(),
+                )?;
+            }
+            return self.table(name, of_kind.as_ref());
         };
-        let with_rows =
-            kinds(&|name| name.contains('/') || (self.with_rows && !name.starts_with(KIND_PREFIX)));
-        Selection { kinds: kinds(&|_| true), with_rows, prefix: prefix.to_owned() }
+        let known = self.tables.keys().chain(&self.other_collections).chain(&of_type).map(String::as_str);
+        let others = BTreeSet::from_iter(known.filter(|other| kind_of(other) == kind && other.contains('/')));
+        if !others.is_empty() && !others.contains(name) {
+            bail!("no key has the collection `{name}`; there are {}", listed(&Vec::from_iter(others)));
+        }
+        ensure!(!names.are_unchecked, "found no key of `{name}`: check the name, and any --prefix");
+        output::warn(&format!("`{name}` has no rows"));
+        self.table(name, typing.of_collection((kind, field), ANY_KEY, None)?.as_ref())
+    }
+}
+
+impl<'a> Visitor<'a> for Tables<'a> {
+    fn table(&mut self, name: &str, typed: Option<&Rc<Typed<'a>>>) -> Result<()> {
+        if !self.tables.contains_key(name) {
+            ensure!(
+                self.tables.len() < TABLES_MAX,
+                "there are more than {TABLES_MAX} tables: name the collections"
+            );
+            let found = self.survey.0.remove(name).unwrap_or_default();
+            self.tables.insert(name.to_owned(), Table::new(name, typed.cloned(), found, self.style)?);
+        }
+        Ok(())
     }
 
-    pub(super) fn has(&self, table: &str) -> bool {
-        self.tables.contains(table) || (self.with_rows && self.tables.contains(kind_of(table)))
+    fn other_collection(&mut self, name: String) {
+        if self.other_collections.len() < TABLES_MAX {
+            self.other_collections.insert(name);
+        }
     }
 
-    /// Visits the rows of all tables, in the order of their keys. `doing` is shown beside the bar.
-    pub(super) fn walk(
-        &self,
-        sorted: &mut Sorted,
-        (bar, doing): (&mut ProgressBar, &str),
-        visit: &mut dyn FnMut(Found<'_>) -> Result<()>,
-    ) -> Result<()> {
-        let (all, mut owner) = (sorted.entries, None);
-        let mut entries = (0..).zip(sorted.read()?).peekable();
-        while let Some((done, entry)) = entries.next() {
-            let entry = entry?;
-            bar.show(done, all, || doing.to_owned());
-            let is_same = |next: &Entry| next.key == entry.key && next.part == entry.part;
-            let is_replaced = entries.peek().is_some_and(|(_, next)| next.as_ref().is_ok_and(is_same));
-            if !is_replaced && !entry.value.is_empty() {
-                self.visit(&entry, &mut owner, visit)
-                    .with_context(|| format!("cannot export `{}`", entry.key))?;
+    fn row(&mut self, table: &str, row: Row<'_>) -> Result<()> {
+        let key = row.key;
+        if self.tables.get_mut(table).expect("a table comes before its rows").add(row)? {
+            let ((keys, all), key) =
+                (&mut self.keys_with_nul, format!("{}/{key}", shown_name(kind_of(table))));
+            if keys.last() != Some(&key) {
+                *all += 1;
+                keys.extend((keys.len() < NAMED_KEYS_MAX).then_some(key));
             }
         }
         Ok(())
     }
+}
 
-    /// `owner` is the last state, with its key.
-    fn visit(
-        &self,
-        entry: &Entry,
-        owner: &mut Option<(String, State)>,
-        visit: &mut dyn FnMut(Found<'_>) -> Result<()>,
-    ) -> Result<()> {
-        let (kind, name) = entry.key.split_once('/').context("it has no kind")?;
-        let mut row = vec![(KEY.to_owned(), Exported::Text(name.to_owned()))];
-        if !entry.part.is_empty() {
-            let Some((_, state)) = owner.as_ref().filter(|(key, _)| *key == entry.key) else { return Ok(()) };
-            let Some(element) = state.element(&entry.part, &entry.value)? else { return Ok(()) };
-            let table = format!("{kind}/{}", element.field);
-            row.push((ENTRY.to_owned(), entry_column(&element.key)));
-            columns::add(element.value, &[KEY, ENTRY], &mut row);
-            return if self.has(&table) { visit(Found::Row(&table, None, row)) } else { Ok(()) };
+impl Visitor<'_> for Survey {
+    fn table(&mut self, name: &str, _: Option<&Rc<Typed<'_>>>) -> Result<()> {
+        if !self.0.contains_key(name) {
+            ensure!(
+                self.0.len() < TABLES_MAX,
+                "there are more than {TABLES_MAX} tables: name the collections"
+            );
+            self.0.insert(name.to_owned(), Vec::new());
         }
-        let mut state = State::decode(&entry.value)?;
-        if kind.starts_with(KIND_PREFIX) {
-            let Some(run) = ExportedRun::decode(&state.cbor)? else { return Ok(()) };
-            row.extend(run_columns(run)?);
-            return visit(Found::Row(kind, None, row));
+        Ok(())
+    }
+
+    fn other_collection(&mut self, _: String) {}
+
+    /// A new column follows the field before it, so those of a struct keep their order.
+    fn row(&mut self, table: &str, row: Row<'_>) -> Result<()> {
+        let (Content::State(value, _) | Content::Element(value, _)) = &row.content else { return Ok(()) };
+        let (known, mut next) = (self.0.get_mut(table).expect("a table comes before its rows"), 0);
+        let names =
+            columns::fields(value).map(|fields| Vec::from_iter(fields.iter().map(|(name, _)| name.name())));
+        for name in names.unwrap_or_else(|| vec![VALUE.to_owned()]) {
+            let found = (next..known.len()).chain(0..next).find(|at| known[*at] == name);
+            if found.is_none() {
+                known.insert(next, name);
+            }
+            next = found.unwrap_or(next) + 1;
         }
-        state.collections().try_for_each(|field| visit(Found::Collection(kind, field)))?;
-        if self.has(kind) {
-            let mut tree = std::mem::replace(&mut state.tree, Tree::Null);
-            let version = columns::take_version(&mut tree).unwrap_or(state.version.into());
-            columns::add(tree, &[KEY], &mut row);
-            visit(Found::Row(kind, Some(version), row))?;
-        }
-        *owner = Some((entry.key.clone(), state));
+        ensure!(
+            known.len() <= COLUMNS_MAX,
+            "its table has more than {COLUMNS_MAX} columns: export JSON Lines"
+        );
         Ok(())
     }
 }
 
-pub(super) fn kind_of(table: &str) -> &str {
-    table.split_once('/').map_or(table, |(kind, _)| kind)
-}
-
-fn entry_column(json: &str) -> Exported {
-    let time = json.starts_with('{').then(|| serde_json::from_str(json).ok()).flatten();
-    time.map_or_else(|| Exported::of_json(json), Exported::of)
-}
-
-/// The columns of a workflow's table, after the key.
-pub(super) const RUN_COLUMNS: [&str; 7] = ["status", "label", "started", "ended", "result", "error", "view"];
-
-fn run_columns(run: ExportedRun) -> Result<impl Iterator<Item = (String, Exported)>> {
-    let text = |text: Option<String>| text.map_or(Exported::Null, Exported::Text);
-    let value = |payload: Option<Payload>| match payload {
-        Some(payload) => anyhow::Ok(Exported::of(payload.decode()?)),
-        None => Ok(Exported::Null),
-    };
-    let (ended_ms, outcome) = run.ending.unzip();
-    let error = outcome.as_ref().and_then(|outcome| outcome.as_ref().err()).map(ToString::to_string);
-    let contents = [
-        Exported::Text(run.status.name().to_owned()),
-        text(run.label),
-        Exported::Text(rfc_3339(run.started_ms)),
-        text(ended_ms.map(rfc_3339)),
-        value(outcome.and_then(Result::ok))?,
-        text(error),
-        value(run.view)?,
-    ];
-    Ok(RUN_COLUMNS.into_iter().map(str::to_owned).zip(contents))
-}
-
-const KIND_BYTES_MAX: usize = 64;
+/// Each is an open file.
+const TABLES_MAX: usize = 200;
+const NAMED_KEYS_MAX: usize = 1_000;
+/// A kind without keys describes the first state of this one.
+const ANY_KEY: &str = "0";

@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 
 use ::values::stored::{self, Tree};
 use anyhow::Result;
+use bytes::Bytes;
 use clusterluck::durable::import::{Action, ImportRow, Outcome};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::Plan;
+use super::headers::{Count, place_of, take_headers};
 use super::reading::Converted;
+use super::repeats::Done;
 use crate::datafiles::columns::header;
 use crate::datafiles::spill::{Entry, Sorted};
 use crate::datafiles::{ENTRY, Fault, KEY};
@@ -35,6 +38,10 @@ pub(super) struct Origin {
     pub(super) line: u64,
     /// The position of each element's file, and its line.
     pub(super) elements: Vec<(u16, u64)>,
+    /// Of a state, among all states.
+    pub(super) number: usize,
+    /// That of the last part of a state.
+    pub(super) mark: Option<u64>,
 }
 
 impl Packed {
@@ -48,10 +55,21 @@ impl Packed {
     }
 }
 
-/// It ends early if `emit` returns false.
-pub(super) fn pack(sorted: &mut Sorted, plan: &Plan, emit: &mut dyn FnMut(Packed) -> bool) -> Result<()> {
-    let mut packer =
-        Packer { plan, emit, batch: Packed::default(), last_key: String::new(), is_wanted: true };
+/// It leaves out the states that are done, and ends early if `emit` returns false.
+pub(super) fn pack(
+    sorted: &mut Sorted,
+    (plan, done): (&Plan, &Done),
+    emit: &mut dyn FnMut(Packed) -> bool,
+) -> Result<()> {
+    let mut packer = Packer {
+        plan,
+        done,
+        states: 0,
+        emit,
+        batch: Packed::default(),
+        last_key: String::new(),
+        is_wanted: true,
+    };
     let (mut state, mut calls) = (None::<State>, Calls::default());
     let mut missing_key = None;
     for entry in sorted.read()? {
@@ -93,6 +111,9 @@ pub(super) fn pack(sorted: &mut Sorted, plan: &Plan, emit: &mut dyn FnMut(Packed
 
 struct Packer<'a> {
     plan: &'a Plan,
+    done: &'a Done,
+    /// How many it has finished.
+    states: usize,
     emit: &'a mut dyn FnMut(Packed) -> bool,
     batch: Packed,
     /// Of the last row.
@@ -107,21 +128,13 @@ struct State {
     /// By the id of a collection.
     counts: BTreeMap<u16, Count>,
     /// Those of its next part.
-    elements: Vec<(u16, Vec<u8>, Vec<u8>)>,
+    elements: Vec<(u16, Bytes, Bytes)>,
     lines: Vec<(u16, u64)>,
     bytes: usize,
     /// The part and the line of the last element.
     last: (Vec<u8>, u64),
     /// The sum of its elements' hashes, which does not depend on the order of the files.
     hash: u128,
-}
-
-#[derive(Clone, Copy)]
-struct Count {
-    is_log: bool,
-    /// The number of a log's first entry.
-    first: u128,
-    rows: u128,
 }
 
 /// How often the current key has had each call. An equal row is another call, and needs another idempotency key.
@@ -151,8 +164,8 @@ impl Packer<'_> {
         if key == self.last_key && self.batch.rows_of_key >= CALLS_IN_SEQUENCE_MAX {
             self.flush();
         }
-        let call = ImportRow { key, id, value: row.value.into(), ..ImportRow::default() };
-        self.push(call, Origin { line: row.line, elements: Vec::new() });
+        let call = ImportRow { key, id, value: row.value, ..ImportRow::default() };
+        self.push(call, Origin { line: row.line, elements: Vec::new(), number: 0, mark: None });
     }
 
     fn element(&mut self, state: &mut State, part: Vec<u8>, mut row: Converted) {
@@ -166,7 +179,7 @@ impl Packer<'_> {
         }
         let bytes = row.entry.len() + row.value.len();
         self.make_room(state, bytes);
-        state.hash = state.hash.wrapping_add(hash(&(self.field(row.file), &row.entry, row.content)));
+        state.hash = state.hash.wrapping_add(hash(&(self.field(row.file), &row.entry[..], row.content)));
         state.bytes += bytes;
         state.last = (part, row.line);
         state.lines.push((row.file, row.line));
@@ -185,7 +198,7 @@ impl Packer<'_> {
         };
         let next = count.first.saturating_add(count.rows);
         match (count.is_log, row.entry.is_empty()) {
-            (true, true) => row.entry = Tree::Unsigned(next).encode().into(),
+            (true, true) => row.entry = Tree::Unsigned(next).encode(),
             (true, false) if number != Some(next) => {
                 return Err(format!(
                     "expected {next}, because a log has no gaps: `--ignore {ENTRY}` numbers the rows in their order"
@@ -229,36 +242,33 @@ impl Packer<'_> {
         let bytes = state.row.value.len();
         self.make_room(&mut state, bytes);
         self.part(&mut state, false);
+        self.states += 1;
     }
 
     fn part(&mut self, state: &mut State, is_partial: bool) {
-        let origin = Origin { line: state.row.line, elements: std::mem::take(&mut state.lines) };
-        let elements =
-            state.elements.drain(..).map(|(id, key, value)| (id, key.into(), value.into())).collect();
+        let (lines, elements) = (std::mem::take(&mut state.lines), std::mem::take(&mut state.elements));
         state.bytes = 0;
+        if self.done.contains(self.states) {
+            return;
+        }
         let value = match self.with_headers(state, is_partial) {
             Ok(value) => value,
             Err(fault) => return self.batch.faults.push((0, fault)),
         };
+        let content = hash(&(&self.plan.id, state.row.version, state.row.content, state.hash));
         let id = match self.plan.action {
-            Action::Replace => {
-                format!(
-                    "import:{:032x}",
-                    hash(&(&self.plan.id, state.row.version, state.row.content, state.hash))
-                )
-            }
-            _ => String::new(),
+            Action::Replace | Action::SetRegister { replaces: true, .. } => format!("import:{content:032x}"),
+            _ => format!("insert:{:016x}", content >> 64),
         };
         let ids = u16::try_from(self.plan.files.len() - 1).expect("the files are limited");
         let (key, version) = (state.key.clone(), state.row.version);
-        self.push(
-            ImportRow { key, id, version, value: value.into(), ids, elements, is_partial, staging: None },
-            origin,
-        );
+        let row = ImportRow { key, id, version, value, ids, elements, is_partial, staging: None };
+        let mark = (!is_partial).then(|| row.mark());
+        self.push(row, Origin { line: state.row.line, elements: lines, number: self.states, mark });
     }
 
     /// The state with a header for each collection that has rows. A header of the file must agree with its rows.
-    fn with_headers(&self, state: &State, is_partial: bool) -> Result<Vec<u8>, Fault> {
+    fn with_headers(&self, state: &State, is_partial: bool) -> Result<Bytes, Fault> {
         let Converted { line, value, .. } = &state.row;
         if state.counts.is_empty() && !value.windows(4).any(|name| name == b"$log" || name == b"$map") {
             return Ok(value.clone());
@@ -287,7 +297,7 @@ impl Packer<'_> {
                 .ok_or_else(|| Fault::new(*line, "the state has no place for it").in_column(field))?;
             *place = count.header(*file);
         }
-        Ok(tree.encode().into())
+        Ok(tree.encode())
     }
 
     fn push(&mut self, row: ImportRow, origin: Origin) {
@@ -311,73 +321,6 @@ impl Packer<'_> {
             let next = Packed { entries_done: self.batch.entries_done, ..Packed::default() };
             self.is_wanted = (self.emit)(std::mem::replace(&mut self.batch, next));
         }
-    }
-}
-
-impl Count {
-    fn header(self, id: u16) -> Tree {
-        let (name, numbers) = match self.is_log {
-            true => ("$log", vec![("first", self.first), ("next", self.first.saturating_add(self.rows))]),
-            false => ("$map", vec![("len", self.rows)]),
-        };
-        let field = |(name, number): (&str, u128)| (Tree::Text(name.to_owned()), Tree::Unsigned(number));
-        let fields = [("id", id.into())].into_iter().chain(numbers).map(field).collect();
-        Tree::Map(vec![(Tree::Text(name.to_owned()), Tree::Map(fields))])
-    }
-}
-
-/// Replaces each header with an empty one, and notes its path and its number of rows. An empty log keeps its next number.
-fn take_headers(tree: &mut Tree, path: &str, found: &mut Vec<(String, u128)>) {
-    if let Some((is_log, fields)) = header(tree) {
-        let number = |name: &str| match fields.iter().find(|(field, _)| field.name() == name) {
-            Some((_, Tree::Unsigned(number))) => *number,
-            _ => 0,
-        };
-        let next = number("next");
-        found.push((
-            path.to_owned(),
-            if is_log { next.saturating_sub(number("first")) } else { number("len") },
-        ));
-        *tree = Count { is_log, first: next, rows: 0 }.header(0);
-        return;
-    }
-    let within = |step: String| if path.is_empty() { step } else { format!("{path}.{step}") };
-    match tree {
-        Tree::List(items) => (0..)
-            .zip(items)
-            .for_each(|(at, item): (u32, _)| take_headers(item, &within(at.to_string()), found)),
-        Tree::Map(entries) => {
-            entries.iter_mut().for_each(|(key, value)| take_headers(value, &within(key.name()), found));
-        }
-        _ => {}
-    }
-}
-
-/// The part of a state at a dotted path. A missing field is added.
-fn place_of<'a>(tree: &'a mut Tree, path: &str) -> Option<&'a mut Tree> {
-    if path.is_empty() {
-        return Some(tree);
-    }
-    let (step, rest) = path.split_once('.').unwrap_or((path, ""));
-    if *tree == Tree::Null {
-        *tree = Tree::Map(Vec::new());
-    }
-    match tree {
-        Tree::List(items) => place_of(items.get_mut(step.parse::<usize>().ok()?)?, rest),
-        Tree::Map(entries) => {
-            // The key of a map may have dots itself.
-            let after = |name: String| {
-                path.strip_prefix(&name)
-                    .and_then(|rest| rest.strip_prefix('.').or(rest.is_empty().then_some(rest)))
-            };
-            let found = entries.iter().enumerate().find_map(|(at, (key, _))| Some((at, after(key.name())?)));
-            let (at, rest) = found.unwrap_or_else(|| {
-                entries.push((Tree::Text(step.to_owned()), Tree::Null));
-                (entries.len() - 1, rest)
-            });
-            place_of(&mut entries[at].1, rest)
-        }
-        _ => None,
     }
 }
 
@@ -411,13 +354,18 @@ mod tests {
 
     /// The batches of rows with these keys, which are all from one file.
     fn packed(action: Action, file: u16, keys: &[&str]) -> Vec<Packed> {
-        let target =
-            Target { structure: Structure::Any, version: 1, collections: Vec::new(), is_cast: false };
+        let target = Target {
+            structure: Structure::Any,
+            version: 1,
+            collections: Vec::new(),
+            is_cast: false,
+            written: None,
+        };
         let plan = Plan { kind: "accounts".to_owned(), action, id: String::new(), target, files: Vec::new() };
         let mut spill = Spill::default();
         for (line, key) in (1..).zip(keys) {
             let row =
-                Converted { file, line, version: None, entry: Vec::new(), value: Vec::new(), content: 0 };
+                Converted { file, line, version: None, entry: Bytes::new(), value: Bytes::new(), content: 0 };
             let value = postcard::to_allocvec(&row).unwrap();
             spill.push(Entry { key: (*key).to_owned(), part: Vec::new(), value }).unwrap();
         }
@@ -426,7 +374,7 @@ mod tests {
             batches.push(batch);
             true
         };
-        pack(&mut spill.finish().unwrap(), &plan, &mut emit).unwrap();
+        pack(&mut spill.finish().unwrap(), (&plan, &Done::default()), &mut emit).unwrap();
         batches
     }
 

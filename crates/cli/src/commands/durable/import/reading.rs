@@ -1,33 +1,33 @@
 //! The first pass of an import: converts the rows of its files, and sorts them by key.
 
-use std::fs::File;
-use std::io::{self, Read, Seek};
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Seek;
+use std::sync::Arc;
 
 use ::values::signature::Structure;
 use ::values::stored::{self, Tree};
-use anyhow::{Context, Result};
-use clusterluck::durable::import::{Action, ImportRow};
+use anyhow::Result;
+use bytes::Bytes;
+use clusterluck::durable::import::{Action, CollectionTarget, ImportRow, Subject};
 use serde::{Deserialize, Serialize};
 
+use super::Plan;
 use super::batches::hash;
+use super::files::{Opened, Reading};
+use super::headers::take_headers;
 use super::report::Report;
-use super::{Plan, Reading};
-use crate::datafiles::convert::{Converter, member, names};
-use crate::datafiles::records::{Cell, Column, Dialect, ROUNDED, Record, Records};
+use super::row::{Rejected, Role, Row, RowReader, RowType, Versions};
+use super::settling::{Doubtful, settle};
+use crate::commands::durable::types::{CHUNK_BYTES, CHUNK_ROWS, Reader, Types, has_versions};
+use crate::datafiles::convert::Converter;
+use crate::datafiles::draft::Draft;
+use crate::datafiles::records::{Aside, Item, Record};
+use crate::datafiles::shape::Shape;
 use crate::datafiles::spill::{Entry, Sorted, Spill};
-use crate::datafiles::times::Calendar;
-use crate::datafiles::{ENTRY, Fault, KEY, VALUE, VERSION, canonical, is_same_name};
+use crate::datafiles::{Fault, canonical};
 use crate::output::Format;
 use crate::progress_bar::ProgressBar;
 use crate::render::text::{counted, printable};
-
-#[derive(Debug, Clone)]
-pub(super) struct InputFile {
-    pub(super) path: PathBuf,
-    /// The collection whose rows it has.
-    pub(super) field: Option<String>,
-}
 
 /// The value of an [`Entry`]. Its part is the position of its file, and for a collection's row what orders it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,175 +36,200 @@ pub(super) struct Converted {
     pub(super) line: u64,
     pub(super) version: Option<u32>,
     /// The key or the number of a collection's row. It is empty if the file has no such column.
-    pub(super) entry: Vec<u8>,
-    pub(super) value: Vec<u8>,
-    /// The hash of the value, however it was spelt. That of a call covers its ignored columns too. An insertion needs none.
+    pub(super) entry: Bytes,
+    pub(super) value: Bytes,
+    /// The hash of the value, however it was spelt. That of a call covers its ignored columns too.
     pub(super) content: u128,
 }
 
-/// A file whose first row has been read.
-pub(super) struct Opened {
-    records: Records,
-    first: Option<Result<Record, Fault>>,
-    /// It shares its position with the reader.
-    file: Option<File>,
-}
-
-impl InputFile {
-    pub(super) fn is_piped(&self) -> bool {
-        self.path.as_os_str() == "-"
-    }
-}
-
-impl Reading {
-    fn key_column(&self, is_of_rows: bool) -> &str {
-        if is_of_rows { &self.rows_key_column } else { &self.key_column }
-    }
-}
-
-impl Opened {
-    pub(super) fn new(input: &InputFile, reading: &Reading) -> Result<Result<Self, Fault>> {
-        let file = (!input.is_piped()).then(|| File::open(&input.path)).transpose();
-        let file = file.with_context(|| format!("cannot open {}", input.path.display()))?;
-        let source: Box<dyn Read + Send> = match &file {
-            Some(file) => Box::new(file.try_clone()?),
-            None => Box::new(io::stdin()),
-        };
-        let key_column = reading.key_column(input.field.is_some()).to_owned();
-        let dialect = Dialect { key_column, null: reading.null.clone(), guards_formulas: !reading.verbatim };
-        Ok(Records::open(source, &dialect).map(|mut records| Self { first: records.next(), records, file }))
-    }
-
-    pub(super) fn first_key(&self, reading: &Reading) -> Option<String> {
-        let Record { line, columns } = self.first.as_ref()?.as_ref().ok()?;
-        let column = Record { line: *line, columns: columns.clone() }.take(&reading.key_column)?;
-        key_of(&column).ok()
-    }
-}
-
-/// `None` if a file cannot be read to its end.
-pub(super) fn read_all(
-    first: Opened,
-    plan: &Plan,
-    reading: &Reading,
-    report: &mut Report,
-    format: Format,
-) -> Result<Option<Sorted>> {
-    let (mut spill, mut first) = (Spill::default(), Some(first));
-    for (place, input) in (0..).zip(&plan.files) {
-        let opened = match first.take().map_or_else(|| Opened::new(input, reading), |first| Ok(Ok(first)))? {
-            Ok(opened) => opened,
-            Err(fault) => {
-                report.reject(place, vec![fault]);
-                return Ok(None);
-            }
-        };
-        let calendar = Calendar { order: reading.date_order, zone: reading.time_zone.clone() };
-        let mark = reading.decimal_mark.as_ref().and_then(|mark| mark.chars().next());
-        let converter = Converter::new(calendar, mark, opened.records.has_decimal_points());
-        let mut rows =
-            Rows { place, input, plan, reading, converter, header_line: opened.records.header_line() };
-        if !rows.read(opened, &mut spill, report, format)? {
-            return Ok(None);
-        }
-    }
-    Ok(Some(spill.finish()?))
-}
-
-/// Converts the rows of one file.
-struct Rows<'a> {
-    place: u16,
-    input: &'a InputFile,
+/// Reads all files of an import.
+pub(super) struct FirstPass<'a> {
     plan: &'a Plan,
     reading: &'a Reading,
-    converter: Converter,
-    /// Until the header of CSV has been checked.
-    header_line: Option<u64>,
+    types: &'a Types,
+    report: &'a mut Report,
+    spill: Spill,
+    /// The collections with a file that a first state lacks, and their types once a state has had them.
+    others: BTreeMap<&'a str, Option<(CollectionTarget, Reader)>>,
 }
 
-impl Rows<'_> {
+/// The rows of one file that are not sorted yet.
+#[derive(Default)]
+struct Chunk<'a> {
+    rows: Vec<(Row<'a>, Draft)>,
+    bytes: usize,
+    /// The columns that the report has as ignored.
+    ignored: BTreeSet<Arc<str>>,
+}
+
+impl<'a> FirstPass<'a> {
+    pub(super) fn new(
+        plan: &'a Plan,
+        reading: &'a Reading,
+        types: &'a Types,
+        report: &'a mut Report,
+    ) -> Self {
+        let fields = plan.files.iter().filter_map(|file| file.field.as_deref());
+        let is_other = |field: &&str| plan.target.collections.iter().all(|known| known.field != *field);
+        let others = fields.filter(is_other).map(|field| (field, None)).collect();
+        Self { plan, reading, types, report, spill: Spill::default(), others }
+    }
+
+    /// `None` if a file cannot be read to its end.
+    pub(super) fn run(mut self, first: Opened, format: Format) -> Result<Option<Sorted>> {
+        let mut first = Some(first);
+        for (place, input) in (0..).zip(&self.plan.files) {
+            let opened =
+                first.take().map_or_else(|| Opened::new(input, self.reading), |first| Ok(Ok(first)))?;
+            let is_whole = match opened {
+                Ok(opened) => self.read_file(place, opened, format)?,
+                Err(fault) => {
+                    self.report.reject(place, vec![fault]);
+                    false
+                }
+            };
+            if !is_whole {
+                return Ok(None);
+            }
+        }
+        Ok(Some(self.spill.finish()?))
+    }
+
     /// Returns whether it has read the whole file.
-    fn read(
-        &mut self,
-        opened: Opened,
-        spill: &mut Spill,
-        report: &mut Report,
-        format: Format,
-    ) -> Result<bool> {
-        let Opened { mut records, first, mut file } = opened;
+    fn read_file(&mut self, place: u16, opened: Opened, format: Format) -> Result<bool> {
+        let (Opened { first, mut records, mut file }, input) = (opened, &self.plan.files[usize::from(place)]);
+        let of = input
+            .field
+            .as_deref()
+            .map_or_else(|| self.type_of_first_file(), |field| self.type_of_rows(field));
+        let converter = Converter::new(self.reading.declared(), records.has_decimal_points()).into();
+        let mut reader = RowReader {
+            input,
+            reading: self.reading,
+            of: &of,
+            converter,
+            header_line: records.header_line(),
+        };
         let bytes = file.as_ref().and_then(|file| file.metadata().ok()).map_or(0, |metadata| metadata.len());
-        let (mut bar, name) = (ProgressBar::new(format), printable(&self.input.path.display().to_string()));
-        for (done, record) in (0_u64..).zip(first.into_iter().chain(&mut records)) {
+        let (mut bar, name) = (ProgressBar::new(format), printable(&input.path.display().to_string()));
+        let mut chunk = Chunk::default();
+        for (done, item) in (0_u64..).zip(first.into_iter().chain(&mut records)) {
             if done.is_multiple_of(PROGRESS_ROWS) {
                 let position = file.as_mut().and_then(|file| file.stream_position().ok()).unwrap_or(0);
                 bar.show(position, bytes, || format!("read {} of {name}", counted(done, "row")));
             }
-            report.count_row();
-            match record.map_err(|fault| vec![fault]).and_then(|record| self.convert(record)) {
-                Ok(entry) => spill.push(entry)?,
-                Err(faults) => {
-                    // Every other row would have the faults of the header too.
-                    let is_of_header = faults.iter().any(|fault| Some(fault.line) == self.header_line);
-                    report.reject(self.place, faults);
-                    if is_of_header {
-                        return Ok(false);
-                    }
+            let row = match item {
+                Ok(Item::Aside { line, what, row }) => {
+                    self.set_aside(place, (line, what), row, &mut reader);
+                    continue;
+                }
+                Ok(Item::Row(record)) => {
+                    chunk.bytes +=
+                        record.columns.iter().map(|column| column.cell.text().len()).sum::<usize>();
+                    reader.read(record)
+                }
+                Err(fault) => Err(fault.into()),
+            };
+            self.report.count_row();
+            match row {
+                Ok(row) => chunk.rows.push(row),
+                Err(Rejected::Row(faults)) => self.report.reject(place, faults),
+                Err(Rejected::File(faults)) => {
+                    self.report.reject(place, faults);
+                    return Ok(false);
                 }
             }
+            if chunk.rows.len() >= CHUNK_ROWS || chunk.bytes >= CHUNK_BYTES {
+                self.flush(place, &mut chunk, &reader)?;
+            }
         }
-        if let Some(doubt) = self.converter.doubt() {
-            report.reject(self.place, vec![doubt]);
+        self.flush(place, &mut chunk, &reader)?;
+        if let Some(doubt) = reader.converter.get_mut().doubt() {
+            self.report.reject(place, vec![doubt]);
         }
         Ok(!records.is_cut_short())
     }
 
-    fn convert(&mut self, mut record: Record) -> Result<Entry, Vec<Fault>> {
-        let (line, target, is_of_rows) = (record.line, &self.plan.target, self.input.field.is_some());
-        let name = self.reading.key_column(is_of_rows);
-        let key_column =
-            record.take(name).ok_or_else(|| vec![Fault::new(line, "the row has no key").in_column(name)])?;
-        let key = key_of(&key_column)
-            .map_err(|reason| vec![Fault::new(line, reason).in_column(&key_column.name)])?;
-        let ignored = self.apply_options(&mut record);
-        self.check_nulls(record.columns.iter().chain([&key_column]), line)?;
-        let mut converted = Converted {
-            file: self.place,
-            line,
-            version: None,
-            entry: Vec::new(),
-            value: Vec::new(),
-            content: 0,
-        };
-        let mut part = self.place.to_be_bytes().to_vec();
-        let of = if is_of_rows {
-            let collection =
-                target.collections.iter().find(|one| Some(&one.field) == self.input.field.as_ref());
-            let [of_entry, of] = collection.map_or([&Structure::Any; 2], |one| [&one.key, &one.value]);
-            let entry = record.take(ENTRY).map(|entry| self.converter.column(&entry, line, of_entry));
-            let entry = entry.transpose().map_err(|fault| vec![fault])?;
-            converted.entry = entry.as_ref().map_or(Ok(Vec::new()), |entry| encode(entry, line))?;
-            match entry {
-                Some(Tree::Unsigned(number)) => part.extend([0].into_iter().chain(number.to_be_bytes())),
-                _ => part.extend(&converted.entry),
+    /// Skips a line, unless it may be a row.
+    fn set_aside(
+        &mut self,
+        place: u16,
+        (line, what): (u64, Aside),
+        row: Option<Record>,
+        reader: &mut RowReader<'_>,
+    ) {
+        let is_row = what == Aside::FullTitle || row.is_some_and(|row| reader.read(row).is_ok());
+        let reason = match (what, is_row) {
+            (Aside::Header, true) => {
+                "it repeats the header, and may be a row: remove it, or put its key in quotes"
             }
-            of
-        } else {
-            if !matches!(self.plan.action, Action::Call { .. }) {
-                converted.version = self.version(&mut record)?.filter(|version| *version != target.version);
+            (Aside::Header, false) => "it repeats the header",
+            (_, true) => {
+                "it is above the header, and may be a row: move it below, or give --header-line to skip it"
             }
-            // Only the type of an earlier version knows its fields.
-            if converted.version.is_some() { &Structure::Any } else { &target.structure }
+            (_, false) => "it is above the header",
         };
-        self.name_fields(&mut record, key_column, of);
-        self.check_header(&record, of)?;
-        let value = self.converter.record(&record, of)?;
-        converted.value = encode(&value, line)?;
-        if self.plan.action != Action::Insert {
-            // A column such as the number of a payment tells two calls with equal arguments apart.
-            let ignored =
-                if self.plan.action == Action::Replace { Vec::new() } else { canonical::texts(&ignored) };
-            converted.content = hash(&(&canonical::value(value, of).encode()[..], ignored));
+        match is_row {
+            true => self.report.reject(place, vec![Fault::new(line, reason)]),
+            false => self.report.skip(place, Fault::new(line, reason)),
         }
+    }
+
+    /// Has the type settle the doubtful rows, and sorts all.
+    fn flush(&mut self, place: u16, chunk: &mut Chunk<'_>, reader: &RowReader<'_>) -> Result<()> {
+        let (rows, drafts): (Vec<_>, Vec<_>) = chunk.rows.drain(..).unzip();
+        chunk.bytes = 0;
+        let (mut values, mut doubtful) = (Vec::with_capacity(rows.len()), Vec::new());
+        for (row, draft) in rows.iter().zip(drafts) {
+            // The errors of a method and of an open type name no field.
+            let needs_type = draft.has_doubt() || row.shape.is_open() || matches!(reader.of.role, Role::Call);
+            if needs_type && reader.of.reader.is_some() {
+                doubtful.push(Doubtful { key: &row.key, version: row.version, draft });
+                values.push(None);
+            } else {
+                values.push(Some(Ok(draft.into_tree())));
+            }
+        }
+        let settled =
+            reader.of.reader.as_ref().map(|of| settle(doubtful, (self.types, of), &reader.converter));
+        let mut settled = settled.transpose()?.into_iter().flatten();
+        for (row, value) in rows.into_iter().zip(values) {
+            for column in row.ignored.iter().filter(|column| !column.cell.is_null()) {
+                if chunk.ignored.len() < IGNORED_MAX && chunk.ignored.insert(Arc::clone(&column.name)) {
+                    let what = Fault::new(row.line, "--ignore leaves it out, also in the lines below");
+                    self.report.skip(place, what.in_column(&column.name));
+                }
+            }
+            let value = value.or_else(|| settled.next()).expect("each doubtful row is settled");
+            if let (Ok(state), Role::State(_)) = (&value, &reader.of.role) {
+                self.find_other_collections(&row, state)?;
+            }
+            match value.and_then(|value| self.entry(place, row, value)) {
+                Ok(entry) => self.spill.push(entry)?,
+                Err(fault) => self.report.reject(place, vec![fault]),
+            }
+        }
+        Ok(())
+    }
+
+    fn entry(&self, place: u16, row: Row<'_>, value: Tree) -> Result<Entry, Fault> {
+        let Row { line, key, version, entry, shape, ignored } = row;
+        let encode = |tree: &Tree| encode(tree).map_err(|reason| Fault::new(line, reason));
+        let (encoded_entry, encoded) = (entry.as_ref().map_or(Ok(Bytes::new()), encode)?, encode(&value)?);
+        let mut part = place.to_be_bytes().to_vec();
+        match entry {
+            Some(Tree::Unsigned(number)) => part.extend([0].into_iter().chain(number.to_be_bytes())),
+            _ => part.extend(&encoded_entry),
+        }
+        // A column such as the number of a payment tells two calls with equal arguments apart.
+        let ignored = if matches!(self.plan.action, Action::Call { .. }) {
+            canonical::texts(&ignored)
+        } else {
+            Vec::new()
+        };
+        let content = hash(&(&canonical::value(value, &shape.structure).encode()[..], ignored));
+        let converted =
+            Converted { file: place, line, version, entry: encoded_entry, value: encoded, content };
         Ok(Entry {
             key,
             part,
@@ -212,124 +237,64 @@ impl Rows<'_> {
         })
     }
 
-    /// Returns the ignored columns.
-    fn apply_options(&self, record: &mut Record) -> Vec<Column> {
-        let is_ignored =
-            |column: &mut Column| self.reading.ignore.iter().any(|name| is_same_name(name, &column.name));
-        let ignored = record.columns.extract_if(.., is_ignored).collect();
-        for column in &mut record.columns {
-            if let Some((_, field)) =
-                self.reading.rename.iter().find(|(name, _)| is_same_name(name, &column.name))
-            {
-                column.name = field.as_str().into();
-            }
-        }
-        ignored
-    }
-
-    /// Only `--null` can say whether the usual spellings of null are texts.
-    fn check_nulls<'a>(
-        &self,
-        columns: impl Iterator<Item = &'a Column>,
-        line: u64,
-    ) -> Result<(), Vec<Fault>> {
-        if self.reading.null.is_some() {
+    fn find_other_collections(&mut self, row: &Row<'_>, state: &Tree) -> Result<()> {
+        if row.version.is_some() || self.others.values().all(Option::is_some) {
             return Ok(());
         }
-        let fault = |column: &Column| match &column.cell {
-            Cell::Csv(text, false) if matches!(text.trim(), "NULL" | r"\N") => {
-                let reason =
-                    format!("`{text}` may be null or a text: give --null '{text}', or --null '' for a text");
-                Some(Fault::new(line, reason).in_column(&column.name))
-            }
-            _ => None,
-        };
-        let faults = Vec::from_iter(columns.filter_map(fault));
-        if faults.is_empty() { Ok(()) } else { Err(faults) }
-    }
-
-    fn version(&mut self, record: &mut Record) -> Result<Option<u32>, Vec<Fault>> {
-        let Some(at) = record.columns.iter().position(|column| *column.name == *VERSION) else {
-            return Ok(None);
-        };
-        // The table may have the columns of other versions.
-        self.header_line = None;
-        let of = Structure::Option(Structure::Integer { min: 0, max: u32::MAX.into() }.into());
-        match self
-            .converter
-            .column(&record.columns.remove(at), record.line, &of)
-            .map_err(|fault| vec![fault])?
-        {
-            Tree::Unsigned(version) => Ok(version.try_into().ok()),
-            _ => Ok(None),
-        }
-    }
-
-    /// Gives the fields that an export has renamed their names again. The key is also a field, if the type has one of its name.
-    fn name_fields(&self, record: &mut Record, key: Column, of: &Structure) {
-        for column in &mut record.columns {
-            let bare = column.name.trim_start_matches('_');
-            if bare.len() < column.name.len()
-                && (bare == KEY || (bare == ENTRY && self.input.field.is_some()))
+        let (mut state, mut headers) = (state.clone(), Vec::new());
+        take_headers(&mut state, "", &mut headers);
+        for (field, _) in headers {
+            if let Some(other) = self.others.get_mut(&*field).filter(|other| other.is_none())
+                && let Ok(state) = encode(&state)
             {
-                column.name = column.name[1..].into();
+                *other = self.types.collection((&self.plan.kind, &row.key, state), &field)?;
             }
         }
-        if matches!(of, Structure::Struct(fields) if member(fields, &key.name).is_some())
-            && !record.columns.iter().any(|column| is_same_name(&column.name, &key.name))
-        {
-            record.columns.push(key);
-        }
-    }
-
-    fn check_header(&mut self, record: &Record, of: &Structure) -> Result<(), Vec<Fault>> {
-        let (Some(line), Structure::Struct(fields)) = (self.header_line, of) else { return Ok(()) };
-        let unknown = record.columns.iter().filter(|column| member(fields, &column.name).is_none());
-        let fault = |column: &Column| {
-            let reason = format!("there is no such field, only {}: give --rename or --ignore", names(fields));
-            Fault::new(line, reason).in_column(&column.name)
-        };
-        let faults = Vec::from_iter(unknown.filter(|column| *column.name != *VALUE).map(fault));
-        if !faults.is_empty() {
-            return Err(faults);
-        }
-        self.header_line = None;
         Ok(())
     }
-}
 
-fn key_of(column: &Column) -> Result<String, String> {
-    match &column.cell {
-        Cell::Json(json) if json.parse::<i128>().is_err() => {
-            Err("a key is a text or a whole number".to_owned())
-        }
-        Cell::Csv(text, false) if text.trim() != text => {
-            Err("the key begins or ends with a space: remove it, or put the key in quotes".to_owned())
-        }
-        Cell::Csv(text, false) if TOTALS.contains(&text.trim_end_matches(':')) => {
-            Err("this looks like a spreadsheet's row of totals: remove it, or put the key in quotes"
-                .to_owned())
-        }
-        cell if cell.is_rounded() => Err(format!("`{}` {ROUNDED}", cell.text())),
-        cell => match cell.text().len() {
-            1..=KEY_BYTES_MAX => Ok(cell.text().to_owned()),
-            bytes => Err(format!("the key has {bytes} bytes: expected 1 to {KEY_BYTES_MAX}")),
-        },
+    fn type_of_first_file(&self) -> RowType {
+        let Plan { kind, action, target, .. } = self.plan;
+        let (subject, role) = match action.clone() {
+            Action::Call { method, is_cast } => (Subject::Call { method, is_cast }, Role::Call),
+            action => {
+                let older = target.written.iter().flat_map(|written| &written.older);
+                let older = older.map(|(version, of)| (*version, Shape::new(of.clone(), &[]))).collect();
+                let versions = Versions { current: target.version, are_needed: has_versions(target), older };
+                let value_type =
+                    if let Action::SetRegister { value_type, .. } = action { value_type } else { None };
+                (Subject::Value { value_type }, Role::State(versions))
+            }
+        };
+        let shape = Shape::new(
+            target.structure.clone(),
+            target.written.as_ref().map_or(&[], |written| &written.fields),
+        );
+        RowType { shape, reader: Some(Reader { kind: kind.clone(), subject }), role }
+    }
+
+    fn type_of_rows(&self, field: &str) -> RowType {
+        let of_first_state =
+            self.plan.target.collections.iter().find(|known| known.field == field).map(|known| {
+                let subject = Subject::Row { field: field.to_owned(), owner: None };
+                (known.clone(), Reader { kind: self.plan.kind.clone(), subject })
+            });
+        let (collection, reader) = of_first_state.or_else(|| self.others.get(field)?.clone()).unzip();
+        let (key, value) =
+            collection.map_or((Structure::Any, Structure::Any), |known| (known.key, known.value));
+        RowType { shape: Shape::new(value, &[]), reader, role: Role::Element(key) }
     }
 }
 
-fn encode(value: &Tree, line: u64) -> Result<Vec<u8>, Vec<Fault>> {
-    let reason = match stored::encode(value) {
-        Ok(cbor) if cbor.len() <= ImportRow::BYTES_MAX => return Ok(cbor.into()),
-        Ok(cbor) => {
-            format!("it has {} bytes, and the limit is about {}", cbor.len(), ImportRow::BYTES_MAX / 2)
+pub(super) fn encode(value: &Tree) -> Result<Bytes, String> {
+    match stored::encode(value)? {
+        cbor if cbor.len() <= ImportRow::BYTES_MAX => Ok(cbor),
+        cbor => {
+            Err(format!("it has {} bytes, and the limit is about {}", cbor.len(), ImportRow::BYTES_MAX / 2))
         }
-        Err(reason) => reason,
-    };
-    Err(vec![Fault::new(line, reason)])
+    }
 }
 
-/// As spreadsheets label such a row. A key in lower case is likelier to be real.
-const TOTALS: [&str; 6] = ["Total", "TOTAL", "Totals", "Subtotal", "Grand Total", "Sum"];
-const KEY_BYTES_MAX: usize = 255;
 const PROGRESS_ROWS: u64 = 4_096;
+/// JSON Lines may spell one column in many ways.
+const IGNORED_MAX: usize = 100;
