@@ -145,6 +145,17 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     postcard::to_allocvec(value).expect("plain structs always encode")
 }
 
+/// A [`Hello`] or a [`Welcome`], followed by this build's release. That is no field of `Hello`, because `Welcome` goes on after it.
+pub(crate) fn with_release<T: Serialize>(message: &T) -> Vec<u8> {
+    encode(&(message, env!("CARGO_PKG_VERSION")))
+}
+
+/// Reads what [`with_release`] writes. Releases up to 0.1.6 send no release.
+pub(crate) fn decode_with_release<T: DeserializeOwned>(bytes: &[u8]) -> Option<(T, Option<String>)> {
+    let (message, rest) = postcard::take_from_bytes(bytes).ok()?;
+    Some((message, decode(rest)))
+}
+
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     postcard::take_from_bytes(bytes).ok().map(|(value, _)| value)
 }
@@ -152,6 +163,17 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::golden;
+
+    #[test]
+    fn the_release_follows_a_message_that_earlier_releases_still_read() {
+        let (old, new) = (encode(&golden::welcome()), with_release(&golden::welcome()));
+        assert!(new.starts_with(&old));
+        assert_eq!(decode::<Welcome>(&new).unwrap().session, golden::welcome().session);
+        let release = |bytes| decode_with_release::<Welcome>(bytes).unwrap().1;
+        assert_eq!(release(&new).as_deref(), Some(env!("CARGO_PKG_VERSION")));
+        assert_eq!(release(&old), None);
+    }
 
     #[test]
     fn no_more_broken_sessions_are_taken_in_than_are_told() {
