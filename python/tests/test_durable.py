@@ -214,6 +214,11 @@ def test_a_cast_that_no_handler_can_read_is_rejected_and_blocks_nothing(accounts
     until(lambda: read(accounts, "typo").cents == 1)
 
 
+def test_a_reminder_at_a_naive_time_is_rejected() -> None:
+    with pytest.raises(ValueError, match="give it a `tzinfo`"):
+        Turn("ada", "accounts", {}).remind_at("due", datetime(2030, 1, 1), "note")
+
+
 def test_reminders_fire_once_or_repeat_until_they_are_cancelled(accounts: Durable) -> None:
     def start(account: Account, turn: Turn) -> None:
         turn.remind("once", 0, "note", "replaced")

@@ -194,7 +194,7 @@ impl<T: Send + 'static> Table<T> {
     /// has the highest token of all. A repair is safe to retry.
     pub async fn repair_claim(&self, key: impl IntoKey, value: Option<T>) -> Result<u64, AdminError> {
         let (raw, key) = (self.raw(), key.into_key().map_err(TableError::Key)?);
-        let value = value.map(|value| self.encode_signed(&value)).transpose()?;
+        let value = value.map(|value| self.encode(&value)).transpose()?;
         raw.survey().await?;
         let fenced = |token| TableError::Failed {
             node: raw.system.node().clone(),

@@ -8,7 +8,6 @@ use tokio::time::Instant;
 
 use crate::error::TableError;
 use crate::key::Key;
-use crate::proto::signed::{self, Signatures};
 use crate::proto::{Answer, Context, Copies, Entry, Found, Request, Select, Stage, Timed};
 use crate::scan::{WITHIN, occupied};
 use crate::table::Table;
@@ -30,7 +29,7 @@ impl<T: Send + 'static> Table<T> {
     /// # people.set("ada", "countess".into()).await?;
     /// let mut after = None;
     /// loop {
-    ///     let page = people.dump_signed(after).await?;
+    ///     let page = people.dump(after).await?;
     ///     for entry in page.entries {
     ///         archive.load(entry.key, entry.values).await?;
     ///     }
@@ -45,7 +44,7 @@ impl<T: Send + 'static> Table<T> {
     /// # Errors
     ///
     /// [`TableError`] if a partition has no quorum. It is safe to retry.
-    pub async fn dump_signed(&self, mut after: Option<Key>) -> Result<Found, TableError> {
+    pub async fn dump(&self, mut after: Option<Key>) -> Result<Found, TableError> {
         let (first, until) = (after.as_ref().map_or(0, Key::partition), Instant::now() + PAGE_TIME);
         let (mut entries, mut bytes) = (Vec::<Entry>::new(), 0);
         for partition in occupied(self.raw()).await.into_iter().filter(|partition| *partition >= first) {
@@ -69,18 +68,7 @@ impl<T: Send + 'static> Table<T> {
         Ok(Found { entries, next: None })
     }
 
-    /// Like [`dump_signed`](Self::dump_signed), without signatures. Every release reads these values, but a changed type may misread them.
-    ///
-    /// # Errors
-    ///
-    /// [`TableError`] if a partition has no quorum. It is safe to retry.
-    pub async fn dump(&self, after: Option<Key>) -> Result<Found, TableError> {
-        let mut page = self.dump_signed(after).await?;
-        Signatures::detach(&mut page.entries);
-        Ok(page)
-    }
-
-    /// Sets a key to encoded values, as a [dump](Self::dump_signed) returns them. Several values become concurrent ones.
+    /// Sets a key to encoded values, as a [dump](Self::dump) returns them. Several values become concurrent ones.
     ///
     /// The values are not checked against the table's type. Each is written together with all before it, so the time is quadratic
     /// in their number.
@@ -123,17 +111,6 @@ impl<T: Send + 'static> Table<T> {
     ///
     /// [`TableError::Unwritable`].
     pub fn encode(&self, value: &T) -> Result<Bytes, TableError> {
-        let mut encoded = self.encode_signed(value)?;
-        signed::take_signature(&mut encoded);
-        Ok(encoded)
-    }
-
-    /// Encodes a value as [`dump_signed`](Self::dump_signed) returns it.
-    ///
-    /// # Errors
-    ///
-    /// [`TableError::Unwritable`].
-    pub fn encode_signed(&self, value: &T) -> Result<Bytes, TableError> {
         self.codec().write(value).map_err(|reason| TableError::Unwritable { reason })
     }
 

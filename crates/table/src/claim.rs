@@ -68,7 +68,7 @@ impl<T: Send + 'static> Claim<T> {
     ///
     /// If it is dropped before it completes, the outcome is unknown.
     pub async fn set(&mut self, value: T) -> Result<(), TableError> {
-        let written = self.table.encode_signed(&value)?;
+        let written = self.table.encode(&value)?;
         self.put(Some(written)).await?;
         self.value = Some(value);
         Ok(())

@@ -238,7 +238,7 @@ impl<T: Send + 'static> Table<T> {
 
     pub(crate) fn write(&self, key: Result<Key, KeyError>, value: &T, replaces: Option<Context>) -> Set<T> {
         let request = key.map_err(Into::into).and_then(|key| {
-            let value = self.encode_signed(value)?;
+            let value = self.encode(value)?;
             Ok(Request::Set { key, value, expires_in: None, replaces, copies: Copies::default() })
         });
         Set(Operation::new(self.clone(), request, |_| Ok(())))

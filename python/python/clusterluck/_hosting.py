@@ -4,7 +4,6 @@ import contextlib
 import dataclasses
 import math
 import threading
-import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
@@ -73,8 +72,7 @@ class Turn:
     def remind_at(self, name: str, due: datetime | float, message: str, value: object = None) -> None:
         """Like `remind`, at a time of the leader's wall clock: an aware `datetime`, or seconds since 1970."""
         if isinstance(due, datetime) and due.utcoffset() is None:
-            advice = "a naive `datetime` is read in the time zone of whichever node leads: give it a `tzinfo`"
-            warnings.warn(advice, FutureWarning, stacklevel=2)
+            raise ValueError("a naive `datetime` would be read in the time zone of any leader: give it a `tzinfo`")
         self._remind(name, {"at": _seconds(due.timestamp() if isinstance(due, datetime) else due)}, message, value)
 
     def remind_every(self, name: str, period: float, message: str, value: object = None) -> None:

@@ -115,7 +115,7 @@ pub(super) fn tombstones_held(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
         return Vec::new();
     }
     // The metric's old name, which every release has.
-    let held = now.said().flat_map(|(_, said)| said.samples("gossip_tombstones_held_back"));
+    let held = now.said().flat_map(|(_, said)| said.samples("gossip_tombstones_blocked_by"));
     let by: BTreeSet<&str> = held.filter_map(|(labels, _)| labels.first().copied()).collect();
     let by: Vec<&str> = by.into_iter().collect();
     let about: Vec<String> = by.iter().map(|id| (*id).to_owned()).collect();

@@ -277,7 +277,7 @@ fn members_that_do_not_agree_are_found() {
     assert_eq!(conflict, one("conflict", says));
     let tombstones = found(|survey| {
         survey.of("elm").measures("gossip_tombstones_overdue", &[], 3.0);
-        survey.of("elm").measures("gossip_tombstones_held_back", &["ash"], 1.0);
+        survey.of("elm").measures("gossip_tombstones_blocked_by", &["ash"], 1.0);
     });
     assert_eq!(tombstones, one("tombstones-held", "3 tombstones of removed nodes cannot be collected"));
 }

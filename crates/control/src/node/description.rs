@@ -135,9 +135,6 @@ fn of_link(event: &PeerEvent) -> Description {
         PeerEvent::Dropped { id, messages } => {
             Description::about("messages_dropped", id).with("count", messages)
         }
-        PeerEvent::Unconfirmed { id, casts } => {
-            Description::about("casts_unconfirmed", id).with("count", casts)
-        }
         other => Description::of("link_event").with("event", &format_args!("{other:?}")),
     }
 }

@@ -8,7 +8,7 @@ use netkernel::{Kernel, Net, PeerStatus, Role, Traffic};
 
 use super::{activity, latency};
 use crate::health::checks;
-use crate::metrics::{Kind, Metric, PREFIX, Sample, count, gauge, metric, number};
+use crate::metrics::{Kind, Metric, Sample, count, gauge, metric, number};
 use crate::node::Operated;
 
 /// Measures a node. It reads counters and takes no lock for longer than that.
@@ -88,7 +88,7 @@ fn of_gossip(report: &Report) -> Vec<Metric> {
         samples: vec![Sample { labels: Vec::new(), value: count(value) }],
         ..metric(Kind::Counter, name, help)
     };
-    let mut metrics = vec![
+    vec![
         gauge(
             "gossip_tombstones_overdue",
             "Expired tombstones that are waiting for acknowledgements",
@@ -125,18 +125,7 @@ fn of_gossip(report: &Report) -> Vec<Metric> {
             "Members that rejoined with state from before a removal",
             stats.below_floor,
         ),
-    ];
-    let renamed: Vec<_> = metrics.iter().filter_map(under_old_name).collect();
-    metrics.extend(renamed);
-    metrics
-}
-
-/// The metric as the first release named it, if it was renamed since.
-fn under_old_name(metric: &Metric) -> Option<Metric> {
-    let renamed = |(_, new): &&(&str, &str)| metric.name.strip_prefix(PREFIX) == Some(*new);
-    let (old, _) = RENAMED.iter().find(renamed)?;
-    let help = format!("Deprecated: {} has the same values", metric.name);
-    Some(Metric { name: format!("{PREFIX}{old}"), help, ..metric.clone() })
+    ]
 }
 
 fn of_links(links: &[&PeerStatus]) -> Vec<Metric> {
@@ -225,38 +214,4 @@ fn handling(server: &genserver::ServerInfo) -> Option<Sample> {
 
 fn of(peer: &PeerStatus, counter: fn(&Traffic) -> u64) -> Option<f64> {
     Some(count(counter(&peer.traffic)))
-}
-
-/// Old and new names of metrics. Dashboards and alerts may still read the old ones.
-const RENAMED: [(&str, &str); 7] = [
-    ("gossip_tombstones_held_back", "gossip_tombstones_blocked_by"),
-    ("gossip_actors_retired", "gossip_writers_retired"),
-    ("gossip_frames_refused", "gossip_frames_of_removed"),
-    ("gossip_frames_crowded", "gossip_frames_over_capacity"),
-    ("gossip_events_reused", "gossip_event_collisions"),
-    ("gossip_records_refused", "gossip_records_oversized"),
-    ("gossip_members_behind", "gossip_stale_restarts"),
-];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn renamed_metrics_are_there_under_both_names() {
-        let mut report = Report::default();
-        report.stats.crowded_frames = 3;
-        report.overdue.members.insert(netkernel::NodeId::new("away").expect("a short name"));
-        let metrics = of_gossip(&report);
-        let samples = |name: &str| {
-            let name = format!("{PREFIX}{name}");
-            let found = metrics.iter().find(|metric| metric.name == name);
-            found.unwrap_or_else(|| unreachable!("no {name}")).samples.clone()
-        };
-        for (old, new) in RENAMED {
-            assert_eq!(samples(old), samples(new), "{old}");
-        }
-        assert_eq!(samples("gossip_frames_crowded")[0].value, 3.0);
-        assert_eq!(samples("gossip_tombstones_held_back")[0].labels[0].1, "away");
-    }
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::commands::{check_exact, failed, key_of, table_key, unread};
 
 pub(super) async fn dump(table: &Table<Json>, asked: &DumpTable) -> Result<TablePage, Failure> {
-    let found = table.dump_signed(asked.after.as_ref().map(key_of).transpose()?).await.map_err(unread)?;
+    let found = table.dump(asked.after.as_ref().map(key_of).transpose()?).await.map_err(unread)?;
     let mut page = TablePage::default();
     page.tag = table.settings().tag.clone();
     let (reader, as_json) = (table.clone(), asked.as_json);
@@ -101,7 +101,7 @@ fn validate(table: &Table<Json>, record: TableRecord, as_json: bool) -> Result<(
         let text = String::from_utf8(value.bytes).map_err(|error| error.to_string())?;
         let json = text.parse::<Json>().map_err(|error| error.to_string())?;
         check_exact(table, &key, &json)?;
-        Ok(Timed { value: table.encode_signed(&json).map_err(|error| error.to_string())?, expires_in })
+        Ok(Timed { value: table.encode(&json).map_err(|error| error.to_string())?, expires_in })
     };
     let values: Vec<Timed> = record.values.into_iter().map(value).collect::<Result<_, String>>()?;
     // Their sum is not checked: after a partition a key can exceed the limit, and that must not block the rest of its backup.

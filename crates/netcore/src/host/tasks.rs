@@ -52,17 +52,6 @@ impl Tasks {
         }
     }
 
-    /// Creates an empty set of tasks that belong to no node. Their panics are only logged.
-    ///
-    /// # Panics
-    ///
-    /// Panics outside a tokio runtime.
-    #[deprecated(since = "0.1.5", note = "use `Tasks::new`, which reports panics to the node")]
-    #[must_use]
-    pub fn on_current_runtime() -> Self {
-        Self::new("the program", Panics::default())
-    }
-
     /// Runs a task until it ends, or until the tasks are stopped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_boxed(Box::pin(task), self.alarm.clone().map_or(OnPanic::Fail, OnPanic::Restart));

@@ -44,14 +44,6 @@ pub enum PeerEvent {
         /// The number of dropped messages.
         messages: u64,
     },
-    /// No longer emitted: a pair of nodes has one session, whose end is a [`Down`](Self::Down). Casts that may not have arrived are
-    /// counted in [`Traffic::casts_unconfirmed`](crate::Traffic::casts_unconfirmed).
-    Unconfirmed {
-        /// The node.
-        id: NodeId,
-        /// The number of casts written but not acknowledged, since the last such event.
-        casts: u64,
-    },
     /// A connection attempt failed: no node answered, a different node did, or the node refused. The log gives the cause. The
     /// attempt will be retried.
     Unreachable {

@@ -147,9 +147,7 @@ impl Builder {
     /// bounds the memory that forged ids can use.
     ///
     /// Operators ([`Role::Control`]) have 32 additional slots, so that a full node can still be inspected.
-    ///
-    /// A pair of nodes has one session, so `per_peer` has no effect.
-    pub fn sessions(mut self, max: usize, _per_peer: usize) -> Self {
+    pub fn sessions(mut self, max: usize) -> Self {
         self.limits().sessions_max = max;
         self
     }

@@ -146,7 +146,7 @@ mod tests {
             ("calls_max", refused(|of| of.calls_max(0))),
             ("handshakes.max", refused(|of| of.handshakes(0, 1))),
             ("handshakes.per_host", refused(|of| of.handshakes(1, 0))),
-            ("sessions.max", refused(|of| of.sessions(0, 2))),
+            ("sessions.max", refused(|of| of.sessions(0))),
             ("dials", refused(|of| of.dials(0))),
             ("heartbeat.idle", refused(|of| of.heartbeat(zero, SECOND, SECOND))),
             ("heartbeat.busy", refused(|of| of.heartbeat(SECOND, SECOND / 100, SECOND))),
@@ -165,7 +165,7 @@ mod tests {
             ),
             ("offline_queue.messages", refused(|of| of.offline_queue(4_097, 1, SECOND))),
             ("offline_queue.bytes", refused(|of| of.offline_queue(1, (16 << 20) + 1, SECOND))),
-            ("sessions.max", refused(|of| of.sessions(max, 2))),
+            ("sessions.max", refused(|of| of.sessions(max))),
             ("dials", refused(|of| of.dials(max))),
         ] {
             assert!(said.starts_with(&format!("`{name}` must be ")) && said.ends_with("or less"), "{said}");

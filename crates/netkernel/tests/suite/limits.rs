@@ -279,7 +279,7 @@ async fn casts_to_many_full_servers_are_all_kept_within_the_bound_and_none_is_lo
 #[tokio::test(start_paused = true)]
 async fn an_operator_gets_into_a_node_that_is_full() {
     let network = MemoryNetwork::new();
-    let b = start(config(&network, "b", 1).sessions(1, 1)).await;
+    let b = start(config(&network, "b", 1).sessions(1)).await;
     let dial = async |name: &str, role| {
         let dialer = start(config(&network, name, 1).role(role)).await;
         (dialer.kernel.dial(&b.address(), None, SECOND).await.map(drop), dialer)
@@ -300,7 +300,7 @@ async fn an_operator_gets_into_a_node_that_is_full() {
 async fn sessions_beyond_the_limits_are_refused_and_a_place_is_given_back() {
     const UNAVAILABLE: &[u8] = &[3];
     let network = MemoryNetwork::new();
-    let b = start(config(&network, "b", 1).sessions(2, 8)).await;
+    let b = start(config(&network, "b", 1).sessions(2)).await;
     let answer = async |name: &str| {
         let mut shim = Shim::unconfirmed(&network, &b, name, Shim::hello(name, 1)).await;
         (shim.finish().await.unwrap(), shim)

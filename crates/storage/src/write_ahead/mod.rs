@@ -69,21 +69,12 @@ struct Contents {
 }
 
 impl WriteAheadLog {
-    /// Like [`create_with`](Self::create_with), with [`Checksums::PerRecord`].
-    ///
-    /// # Errors
-    ///
-    /// As for `create_with`.
-    pub fn create(path: &Path, owner: u64, capacity_bytes: usize) -> Result<(), FileError> {
-        Self::create_with(path, owner, capacity_bytes, Checksums::PerRecord)
-    }
-
     /// Atomically creates or replaces an empty log with room for `capacity_bytes`. `owner` is a random id that the database keeps.
     ///
     /// # Errors
     ///
     /// [`FileError`]. The path has the new file whole, or what it had before.
-    pub fn create_with(
+    pub fn create(
         path: &Path,
         owner: u64,
         capacity_bytes: usize,

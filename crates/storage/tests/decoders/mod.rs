@@ -15,7 +15,7 @@ pub(crate) fn write_ahead(script: &[u8]) -> bool {
         steps.iter().map(|&[kind, low, high, byte]| (kind, u16::from_le_bytes([low, high]).into(), byte));
     let _entered = disk.mount().enter();
     let checksums = if layout % 2 == 0 { Checksums::PerRecord } else { Checksums::PerSector };
-    WriteAheadLog::create_with(path, OWNER, 24 << 10, checksums).unwrap();
+    WriteAheadLog::create(path, OWNER, 24 << 10, checksums).unwrap();
     let (mut log, mut written) = WriteAheadLog::open(path, OWNER, 0).unwrap();
     log.begin(1);
     for (kind, length, byte) in steps.clone() {

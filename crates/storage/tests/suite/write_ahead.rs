@@ -13,7 +13,7 @@ const LAYOUTS: [Checksums; 2] = [Checksums::PerRecord, Checksums::PerSector];
 /// A log of eight blocks in epoch 1.
 fn create(disk: &Disk, checksums: Checksums) -> WriteAheadLog {
     let _process = disk.mount().enter();
-    WriteAheadLog::create_with(Path::new(PATH), OWNER, 8 * BLOCK, checksums).unwrap();
+    WriteAheadLog::create(Path::new(PATH), OWNER, 8 * BLOCK, checksums).unwrap();
     let (mut log, records) = WriteAheadLog::open(Path::new(PATH), OWNER, 0).unwrap();
     assert!(records.is_empty() && !log.append(b"too early").unwrap());
     log.begin(1);

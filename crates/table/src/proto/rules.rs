@@ -20,9 +20,6 @@ pub enum Rule {
     FormerHoldersCount,
     /// It waits neither for nodes that have left, nor for silent members that cannot have a write of their own.
     SilentAreLeftOut,
-    /// Disabling it has no effect.
-    #[deprecated = "a replica that believed itself alone may replace a lost one: use `LostCopiesCount`"]
-    LoneCopiesCatchUp,
     /// A replica that may replace a lost one does wait for the silent nodes of its replica set.
     LostCopiesCount,
     /// A replica answers only coordinators with the same replica set.
@@ -77,8 +74,7 @@ pub(crate) type Rules = netcore::host::AllRules;
 #[cfg(feature = "sim")]
 impl Rule {
     /// All of them.
-    #[expect(deprecated, reason = "the length is part of the released type")]
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 15] = [
         Self::SeenFillsRecords,
         Self::GoneIsDropped,
         Self::StoredFirst,
@@ -86,7 +82,6 @@ impl Rule {
         Self::NewCopiesCatchUp,
         Self::FormerHoldersCount,
         Self::SilentAreLeftOut,
-        Self::LoneCopiesCatchUp,
         Self::LostCopiesCount,
         Self::HoldersMatch,
         Self::CopiesAreHandedOver,

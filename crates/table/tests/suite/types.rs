@@ -101,13 +101,12 @@ async fn a_signature_survives_a_restart() {
 }
 
 #[tokio::test]
-async fn a_dump_has_the_bytes_of_earlier_releases_unless_it_is_signed() {
+async fn a_dump_has_signatures_and_the_bytes_of_earlier_releases_are_still_read() {
     let tables = Tables::new(System::local(), None);
     let values = tables.table::<Of<u32>>("values").open().await.unwrap();
     values.set("a", Of(90)).await.unwrap();
-    assert_eq!(values.encode(&Of(90)).unwrap(), [1, 90][..]);
-    assert_eq!(values.dump(None).await.unwrap().entries[0].values[0].value, [1, 90][..]);
-    let entry = values.dump_signed(None).await.unwrap().entries.remove(0);
+    let entry = values.dump(None).await.unwrap().entries.remove(0);
+    assert_eq!(values.encode(&Of(90)).unwrap(), entry.values[0].value);
     assert_eq!(values.decode(&entry.key, &[1, 90]).unwrap(), Of(90));
     let archive = tables.table::<Of<i64>>("archive").open().await.unwrap();
     archive.load(entry.key, entry.values).await.unwrap();

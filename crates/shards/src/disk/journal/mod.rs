@@ -272,7 +272,7 @@ impl Journal {
     fn replace_log(&self, writer: &mut Writer, capacity: u64, checksums: Checksums) -> Result<(), Broken> {
         let LogFile { path, owner, log } = &mut writer.file;
         let capacity = usize::try_from(capacity).expect("a log was read into memory, and grows to 32 MiB");
-        if let Err(error) = WriteAheadLog::create_with(path, *owner, capacity, checksums) {
+        if let Err(error) = WriteAheadLog::create(path, *owner, capacity, checksums) {
             tracing::warn!(error = DatabaseError::from(error).to_string(), "the journal keeps its log file");
         }
         // After an error the path may have either file.

@@ -130,28 +130,6 @@ impl Fault {
         Self::DamagedLastWrite,
     ];
 
-    /// The kinds of release 0.1.2.
-    #[deprecated(note = "its length is fixed, so it lacks the later kinds: use `Fault::KINDS`")]
-    pub const ALL: [Self; 17] = [
-        Self::Crash,
-        Self::CrashDuringWrite,
-        Self::Kill,
-        Self::Shutdown,
-        Self::Pause,
-        Self::Partition,
-        Self::OneWayPartition,
-        Self::PartialPartition,
-        Self::Reset,
-        Self::ClockJump,
-        Self::ClockDrift,
-        Self::FullDisk,
-        Self::FailedSync,
-        Self::LostDisk,
-        Self::Join,
-        Self::Leave,
-        Self::Remove,
-    ];
-
     /// The kinds that change who is a member.
     pub const MEMBERSHIP: [Self; 3] = [Self::Join, Self::Leave, Self::Remove];
 
