@@ -142,7 +142,7 @@ impl Sender {
     pub(crate) fn durable(&self) -> durable::Caller {
         match self {
             Self::Client(client) => client.durable_store().clone(),
-            Self::Node(cluster) => cluster.durable().caller(),
+            Self::Node(cluster) => cluster.durable_store(),
         }
     }
 

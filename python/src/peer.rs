@@ -230,7 +230,6 @@ impl Peer {
     }
 
     /// Runs a kind of durable servers. It opens the store if that is not open yet.
-    #[expect(deprecated, reason = "Python has no constants for its names")]
     fn serve_durable(
         &self,
         py: Python<'_>,
@@ -239,26 +238,28 @@ impl Peer {
         feeds: Vec<changes::Settings>,
     ) -> PyResult<()> {
         let (shared, cluster) = self.node()?;
-        let how = durable::kind(&shared.queue, cluster.durable().caller(), kind, settings)?;
+        let how = durable::kind(&shared.queue, cluster.durable_store(), kind, settings)?;
         let feeds = feeds.iter().map(|feed| changes::Declaration::new(&shared.queue, kind, feed));
         let feeds = feeds.collect::<PyResult<Vec<_>>>()?;
         shared.host.wait(py, async {
-            let store = cluster.durable().open_late().await.map_err(failed)?;
+            let store = cluster.open_store(None, |same| same).await.map_err(failed)?;
             // A turn that runs before its feed is declared would turn the feed off.
             for feed in feeds {
                 feed.declare(&store, kind).map_err(failed)?;
             }
-            store.spawn(kind, how).map(drop).map_err(failed)
+            cluster.durable_service().declare(kind, how).map_err(failed)
         })?
     }
 
     /// Declares a stream of events. It opens the store if that is not open yet.
-    #[expect(deprecated, reason = "Python has no constants for its names")]
     fn declare_stream(&self, py: Python<'_>, name: &str, limit: u64) -> PyResult<()> {
         let (shared, cluster) = self.node()?;
         shared.host.wait(py, async {
-            let store = cluster.durable().open_late().await.map_err(failed)?;
-            store.stream(name, Stream::<Value>::new().limit(limit)).map_err(failed)
+            cluster.open_store(None, |same| same).await.map_err(failed)?;
+            cluster
+                .durable_service()
+                .declare_stream(name, Stream::<Value>::new().limit(limit))
+                .map_err(failed)
         })?
     }
 
@@ -338,8 +339,9 @@ impl Peer {
             };
             let cluster = cluster.map_err(failed)?;
             if let Some((founder, shards, copies)) = store
-                && let Err(error) =
-                    cluster.durable().founder(founder).shards(shards).copies(copies).open_late().await
+                && let Err(error) = cluster
+                    .open_store(Some(founder.as_ref()), |store| store.shards(shards).copies(copies))
+                    .await
             {
                 cluster.shutdown(Duration::ZERO).await;
                 return Err(failed(error));

@@ -65,7 +65,6 @@ impl Runs {
         let ((name, text), (idempotency_key, timeout)) = (signal, options);
         let (run, value, timeout) = (self.run(key)?, value(&text)?, seconds(timeout)?);
         Ok(Job::new(py, &self.peer, async move {
-            #[expect(deprecated, reason = "Python has no constants for its names")]
             let signal = run.signal(&name, &value).timeout(timeout);
             idempotency_key.into_iter().fold(signal, Command::idempotency_key).await?;
             Ok(NULL.to_owned())

@@ -12,7 +12,6 @@
 //! - `tasks <cookie> <folder>`: as `node`, with the workflows `chores` and `bills`, whose tasks need a worker.
 //! - `member <cookie> <address>`: a member without replicas. It calls the durable `counters` there, which are written in Python,
 //!   until one of them publishes to its group. Then it follows that key's log.
-#![expect(deprecated, reason = "the released ways to declare a service stay tested")]
 #![expect(clippy::disallowed_methods, reason = "it measures how long calls take, and ends after that")]
 
 use std::error::Error;
@@ -20,14 +19,16 @@ use std::io::Read;
 use std::time::{Duration, Instant};
 
 use clusterluck::app::App;
+use clusterluck::durable::names::Server;
 use clusterluck::durable::{Feed, Log, Value};
 use clusterluck::genserver::trace::{self, TraceContext};
 use clusterluck::genserver::{Foreign, FromJson, InJson};
 use clusterluck::netkernel::trace::Trace;
 use clusterluck::prelude::*;
 use clusterluck::table::Json;
+use clusterluck::workflow::names::Signal;
 use clusterluck::workflow::names::{Flow, Queue, Task};
-use clusterluck::workflow::{Failure, Kind, Limits, Overlap, Retry, Workflow, Workflows};
+use clusterluck::workflow::{Failure, Kind, Limits, Overlap, Retry, Workflow};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -144,7 +145,7 @@ async fn order(wf: Workflow, order: Order) -> Result<(Order, String), Failure> {
     pack.retry(Retry::default().pause_after(1)).await?;
     wf.set_label("packed");
     wf.set_view(Flow::<(), ()>::named("orders").view(), &("packed".to_owned(), u128::MAX));
-    let carrier: Option<String> = wf.signal("shipped").await?;
+    let carrier: Option<String> = wf.receive(Signal::named("shipped")).await?;
     Ok((order, carrier.ok_or("no carrier took it")?))
 }
 
@@ -223,19 +224,19 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         }
         ["store", cookie, folder] => {
             let node = Cluster::builder("ash").cookie_file(cookie).data_dir(folder).start().await?;
-            let store = node.durable().shards(2).open_late().await?;
+            let store = node.open_store(None, |store| store.shards(2)).await?;
             store.declare_changes("counters", Feed::new())?;
             store.declare_row_changes(("counters", "history"), Feed::new())?;
-            store.spawn("counters", |_key: &str| Counter::default())?;
-            let orders = Kind::new(order).signal::<Option<String>>("shipped").signal::<String>("note");
-            Workflows::spawn(&store, "orders", orders)?;
-            PRINTER.spawn(&store, Limits::new().concurrency(2))?;
+            let service = node.durable_service();
+            Server::<Counter>::named("counters").declare(service, clusterluck::durable::Kind::default())?;
+            let orders = Kind::new(order)
+                .accepting(Signal::<Option<String>>::named("shipped"))
+                .accepting(Signal::<String>::named("note"));
+            Flow::named("orders").declare(service, orders)?;
+            PRINTER.declare(service, Limits::new().concurrency(2))?;
             let yearly = clusterluck::durable::Schedule::cron("0 0 1 1 *", "UTC")?;
-            Workflows::spawn(
-                &store,
-                "prints",
-                Kind::new(print).schedule("calendar", yearly, &false, Overlap::Skip),
-            )?;
+            Flow::named("prints")
+                .declare(service, Kind::new(print).schedule("calendar", yearly, &false, Overlap::Skip))?;
             store.registers::<Json>("flags").set("rust", "[1]".parse()?).timeout(PATIENCE).await?;
             println!("{}", node.address());
             tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new())).await??;
@@ -251,7 +252,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
             let node = Cluster::builder("ash").cookie_file(cookie).weight(0).meet(address);
             let (node, (sender, heard)) = (node.start_joined(PATIENCE).await?, watch::channel(String::new()));
             node.groups().join("news", &node.spawn("listener", Listener(sender)).await?)?;
-            let counters = node.durable().caller().kind::<Foreign>("counters");
+            let counters = node.durable_store().kind::<Foreign>("counters");
             let ada = counters.key("ada");
             // Publications get lost until the other node has learnt of the group.
             for total in (2..).step_by(2).take_while(|_| heard.borrow().is_empty()) {

@@ -1,15 +1,15 @@
 //! The node of `cargo xtask deep old-stores`: `many-keys <folder> <keys>`.
 //!
 //! It reads the commands `fill` and `check`, and answers each with a line. It ends with its input.
-//! It is built against the crates of each release that has a durable store, so it uses nothing that 0.1.2 lacks.
-#![allow(deprecated, reason = "release 0.1.2 has no `App`")]
+//! It is built against the crates of each release that has a durable store, so it uses nothing that 0.1.2 lacks, except in
+//! `open`. `old_stores.rs` replaces that for the releases without an app.
 
 use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
 use clusterluck::Cluster;
-use clusterluck::durable::Durable;
+use clusterluck::durable::{Durable, Store};
 use clusterluck::netkernel::Cookie;
 use clusterluck::prelude::*;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -42,10 +42,9 @@ async fn main() -> Result<(), Failed> {
     if !cookie.exists() {
         Cookie::generate()?.write_new_file(&cookie)?;
     }
-    let cluster =
-        Cluster::builder("ash").cookie_file(cookie).data_dir(Path::new(folder).join("data")).start().await?;
-    let store = cluster.durable().founder("ash").settings(|settings| settings.shards(2)).open().await?;
-    let notes = store.spawn("notes", |_: &str| Note::default())?;
+    let builder = Cluster::builder("ash").cookie_file(cookie).data_dir(Path::new(folder).join("data"));
+    let (cluster, store) = open(builder).await?;
+    let notes = store.kind::<Note>("notes");
     store.ready(PATIENCE).await?;
     let mut commands = BufReader::new(tokio::io::stdin()).lines();
     while let Some(command) = commands.next_line().await? {
@@ -72,3 +71,9 @@ async fn visit(notes: Durable<Note>, first: usize, keys: usize, is_filling: bool
 
 const CALLERS: usize = 512;
 const PATIENCE: Duration = Duration::from_secs(60);
+
+async fn open(builder: Builder) -> Result<(Cluster, Store), Failed> {
+    let notes = clusterluck::durable::names::Server::<Note>::named("notes");
+    let node = clusterluck::app::App::new().founder("ash").shards(2).server(notes).start(builder).await?;
+    Ok((Cluster::clone(&node), node.store().clone()))
+}

@@ -1,5 +1,4 @@
 //! A cluster whose nodes are child processes of the benchmark.
-#![expect(deprecated, reason = "these nodes start as those of the release that they are compared with")]
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -7,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use clusterluck::app::App;
+use clusterluck::durable::names::Server;
 use clusterluck::durable::{Archive, Settings};
 use clusterluck::netkernel::Cookie;
 use clusterluck::{Builder, Client, Cluster};
@@ -120,8 +120,16 @@ impl Nodes {
 
     /// A member in this process that stores nothing, for the layers that a client cannot use.
     pub async fn caller(&self) -> Result<Cluster, Failure> {
-        let builder = builder("caller", self.folder.path()).weight(0).meet(&self.addresses[0]);
-        Ok(builder.start_joined(PATIENCE).await?)
+        Ok(self.weightless().start_joined(PATIENCE).await?)
+    }
+
+    /// The same with an open store, for the commands of an operator.
+    pub async fn operator(&self) -> Result<clusterluck::app::Node, Failure> {
+        Ok(App::new().founder(VOTERS[0]).start(self.weightless()).await?)
+    }
+
+    fn weightless(&self) -> Builder {
+        builder("caller", self.folder.path()).weight(0).meet(&self.addresses[0])
     }
 
     /// Shuts a node down, unless it was killed.
@@ -197,56 +205,22 @@ pub async fn serve_if_node() -> Result<(), Failure> {
         return Ok(());
     }
     let builder = seed.iter().fold(builder(id, Path::new(folder)), Builder::meet);
-    let cluster = match layer.strip_prefix("workflows ") {
-        Some(shards) => {
-            let app = flows::app().founder(VOTERS[0]).settings(with_shards(shards.parse()?));
-            Cluster::clone(&*app.start(builder).await?)
+    let (cluster, store) = match app_of(layer, Path::new(folder))? {
+        Some(app) => {
+            let node = app.founder(VOTERS[0]).start(builder).await?;
+            (Cluster::clone(&node), Some(node.store().clone()))
         }
-        None => builder.start().await?,
+        None => (builder.start().await?, None),
     };
     println!("{}", cluster.address());
     let mut kept = (None, None);
     match layer.as_str() {
         "locks" => kept.0 = Some(cluster.locks(VOTERS).await?),
         "table" => kept.1 = Some(cluster.table::<String>(TABLE).open().await?),
-        "collections" | "held" => {
-            let open = cluster.durable().founder(VOTERS[0]);
-            let store = open.settings(|settings| settings.hold_version(layer == "held")).open().await?;
-            store.spawn(KIND, |_: &str| Counter::default())?;
-            shelf::spawn(&store)?;
-            store.ready(PATIENCE).await?;
-        }
-        place @ ("archived" | "s3") => {
-            let archive: Archive = match place {
-                "s3" => BUCKET.parse()?,
-                _ => Archive::folder(Path::new(folder).join(ARCHIVE)),
-            };
-            let open =
-                cluster.durable().founder(VOTERS[0]).settings(|settings| settings.growing().archive(archive));
-            let store = open.open().await?;
-            store.spawn(KIND, |_: &str| Counter::default())?;
-            store.ready(PATIENCE).await?;
-        }
-        "accounts" => {
-            let store = cluster.durable().founder(VOTERS[0]).settings(with_shards(GROWING)).open().await?;
-            store.spawn(account::KIND, |_: &str| Account::default())?;
-            store.spawn(account::PLAIN_KIND, |_: &str| Account::default())?;
-            store.ready(PATIENCE).await?;
-        }
-        layer if layer.starts_with("workflows ") => {
-            let shards = layer.trim_start_matches("workflows ").parse()?;
-            let store = cluster.durable().founder(VOTERS[0]).settings(with_shards(shards)).open().await?;
-            store.spawn(account::KIND, |_: &str| Account::default())?;
-            store.spawn(cart::KIND, |_: &str| Cart::default())?;
-            store.spawn(KIND, |_: &str| Counter::default())?;
-            store.ready(PATIENCE).await?;
-        }
-        shards => {
-            let store =
-                cluster.durable().founder(VOTERS[0]).settings(with_shards(shards.parse()?)).open().await?;
-            store.spawn(KIND, |_: &str| Counter::default())?;
-            store.ready(PATIENCE).await?;
-        }
+        _ => {}
+    }
+    if let Some(store) = store {
+        store.ready(PATIENCE).await?;
     }
     while !cluster.health().await.obstacles.is_empty() {
         sleep(Duration::from_millis(50)).await;
@@ -255,6 +229,32 @@ pub async fn serve_if_node() -> Result<(), Failure> {
     tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new())).await??;
     cluster.shutdown(PATIENCE).await;
     std::process::exit(0)
+}
+
+/// `None` for a layer without a store.
+fn app_of(layer: &str, folder: &Path) -> Result<Option<App>, Failure> {
+    let (accounts, counters) = (Server::<Account>::named(account::KIND), Server::<Counter>::named(KIND));
+    let archived = |archive| App::new().settings(Settings::growing).archive(archive).server(counters);
+    Ok(Some(match layer {
+        "locks" | "table" => return Ok(None),
+        "collections" | "held" => shelf::declare(
+            App::new().settings(|settings| settings.hold_version(layer == "held")).server(counters),
+        ),
+        "archived" => archived(Archive::folder(folder.join(ARCHIVE))),
+        "s3" => archived(BUCKET.parse()?),
+        "accounts" => App::new()
+            .settings(with_shards(GROWING))
+            .server(accounts)
+            .server(Server::<Account>::named(account::PLAIN_KIND)),
+        _ => match layer.strip_prefix("workflows ") {
+            Some(shards) => flows::app()
+                .settings(with_shards(shards.parse()?))
+                .server(accounts)
+                .server(Server::<Cart>::named(cart::KIND))
+                .server(counters),
+            None => App::new().settings(with_shards(layer.parse()?)).server(counters),
+        },
+    }))
 }
 
 const GROWN_WITHIN: Duration = Duration::from_secs(60);

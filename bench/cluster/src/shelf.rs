@@ -1,15 +1,15 @@
 //! The durable servers with a log, an index and a stream that are measured.
-#![expect(deprecated, reason = "these servers start as those of the release that they are compared with")]
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use clusterluck::durable::{Batch, Kind, Log, Store, Stream};
+use clusterluck::app::App;
+use clusterluck::durable::names::{EventStream, Server};
+use clusterluck::durable::{Batch, Kind, Log, Stream};
 use clusterluck::host;
 use clusterluck::prelude::*;
 
-use crate::Failure;
 use crate::counter::Counter;
 
 pub const KIND: &str = "shelves";
@@ -72,17 +72,21 @@ impl Delays {
     }
 }
 
-pub fn spawn(store: &Store) -> Result<(), Failure> {
+pub fn declare(app: App) -> App {
     let (delays, shelf) = (Delays::default(), || Kind::new(|_: &str| Shelf::default()));
-    store.spawn(KIND, shelf().resource(delays.clone()))?;
-    store.spawn(FLEETING_KIND, shelf().idle(Duration::from_millis(1)))?;
     let counters = Kind::new(|_: &str| Counter::default());
-    store.spawn(INDEXED_KIND, counters.index(INDEX, |counter: &Counter| Some(counter.total)))?;
+    let app = app
+        .server_with(Server::named(KIND), shelf().resource(delays.clone()))
+        .server_with(Server::named(FLEETING_KIND), shelf().idle(Duration::from_millis(1)))
+        .server_with(
+            Server::named(INDEXED_KIND),
+            counters.index(INDEX, |counter: &Counter| Some(counter.total)),
+        );
     let consume = move |batch: Batch<SystemTime>| {
         delays.lock().extend(batch.events.iter().map(|event| since(event.value)));
         async { Ok::<(), Infallible>(()) }
     };
-    Ok(store.stream(STREAM, Stream::new().consumer("clock", consume))?)
+    app.stream_with(EventStream::named(STREAM), Stream::new().consumer("clock", consume))
 }
 
 /// All processes are on one machine, and share its clock.

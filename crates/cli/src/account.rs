@@ -1,9 +1,16 @@
 //! The durable server of the demo's last two acts. A node runs it with `start --demo-accounts`.
 
+use clusterluck::durable::names::Server;
+use clusterluck::durable::{Kind, Service, SpawnError};
 use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const KIND: &str = "accounts";
+
+/// Lets a node run the accounts.
+pub(crate) fn declare(node: &Service) -> Result<(), SpawnError> {
+    Server::<Account>::named(KIND).declare(node, Kind::default())
+}
 
 /// It has no code that stores it or recognises a retry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

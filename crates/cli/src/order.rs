@@ -2,19 +2,19 @@
 
 use std::net::Ipv4Addr;
 
-use clusterluck::durable::{Durable, SpawnError, Store};
-use clusterluck::workflow::{Failure, Kind, Step, Workflow, Workflows};
+use clusterluck::durable::{Durable, Service, SpawnError};
+use clusterluck::workflow::names::Flow;
+use clusterluck::workflow::{Failure, Kind, Step, Workflow};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::account::{self, Account, Deposit, Withdraw};
 
 /// Lets the node `id` execute orders. Their input is the warehouse's port.
-#[expect(deprecated, reason = "the command line opens its store after its node has started")]
-pub(crate) fn spawn(store: &Store, id: &str) -> Result<(), SpawnError> {
-    let (id, accounts) = (id.to_owned(), store.kind(account::KIND));
+pub(crate) fn declare(node: &Service, id: &str) -> Result<(), SpawnError> {
+    let (id, accounts) = (id.to_owned(), node.caller().kind(account::KIND));
     let kind = Kind::new(move |wf, port| order(wf, id.clone(), accounts.clone(), port));
-    Workflows::spawn(store, KIND, kind).map(drop)
+    Flow::named(KIND).declare(node, kind)
 }
 
 async fn order(wf: Workflow, node: String, accounts: Durable<Account>, port: u16) -> Result<(), Failure> {

@@ -64,37 +64,6 @@ impl Builder {
         })
     }
 
-    /// Declares the durable store, with its [founder](crate::OpenDurable::founder) and default settings. The node does not start
-    /// unless it can open the store. [`Cluster::durable`] then opens a handle of it.
-    #[cfg(feature = "durable")]
-    #[deprecated(since = "0.1.4", note = "declare the service with `clusterluck::app::App`")]
-    pub fn durable(self, founder: impl AsRef<str>) -> Self {
-        self.open_store(founder, |open| open)
-    }
-
-    /// Declares the durable store with custom settings: `.durable_with("ash", |store| store.shards(64))`.
-    #[cfg(feature = "durable")]
-    #[deprecated(since = "0.1.4", note = "declare the service with `clusterluck::app::App`")]
-    pub fn durable_with(
-        self,
-        founder: impl AsRef<str>,
-        settings: impl FnOnce(crate::OpenDurable) -> crate::OpenDurable + Send + 'static,
-    ) -> Self {
-        self.open_store(founder, settings)
-    }
-
-    #[cfg(feature = "durable")]
-    pub(crate) fn open_store(
-        self,
-        founder: impl AsRef<str>,
-        settings: impl FnOnce(crate::OpenDurable) -> crate::OpenDurable + Send + 'static,
-    ) -> Self {
-        let founder = founder.as_ref().to_owned();
-        self.founded_by(&founder).declare(|cluster| async move {
-            Ok(settings(cluster.durable().founder(founder)).open_late().await.map(drop)?)
-        })
-    }
-
     /// Keeps the durable store at its version, so that all nodes can still be rolled back to the previous release. One such node is
     /// enough. By default the version rises once all nodes are upgraded, which cannot be undone.
     #[cfg(feature = "durable")]
@@ -111,14 +80,14 @@ impl Builder {
         self
     }
 
-    /// Declares a kind of durable servers, as [`Store::spawn`](durable::Store::spawn) does on a running node. The store must be
-    /// [declared](Self::durable) or opened too, and its [`kind`](durable::Caller::kind) then calls them.
+    /// Declares kinds on a node that does not serve yet. It is for `clusterluck start`, which retries a store that does not open.
     #[cfg(feature = "durable")]
-    #[deprecated(since = "0.1.4", note = "declare the service with `clusterluck::app::App`")]
-    #[expect(deprecated, reason = "it is deprecated too")]
-    pub fn durable_kind<S: GenServer + Wire>(self, kind: &str, how: impl Into<durable::Kind<S>>) -> Self {
-        let (kind, how) = (kind.to_owned(), how.into());
-        self.declare(|cluster| async move { Ok(cluster.layers().durable.service.declare(&kind, how)?) })
+    #[doc(hidden)]
+    pub fn declare_kinds(
+        self,
+        kinds: impl FnOnce(&durable::Service) -> Result<(), durable::SpawnError> + Send + 'static,
+    ) -> Self {
+        self.declare(|cluster| async move { Ok(kinds(cluster.durable_service())?) })
     }
 
     /// Declares the lock voters, the same on every node. If this node is one of them, it votes from its start on, and is not

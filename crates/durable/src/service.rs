@@ -98,20 +98,21 @@ impl Service {
         Ok(Store::new(Arc::clone(node), Arc::clone(leaders), Host::clone(host)))
     }
 
-    /// As [`Store::spawn`], but the store may be opened later.
-    ///
-    /// # Errors
-    ///
-    /// [`SpawnError`]
-    #[deprecated(
-        since = "0.1.5",
-        note = "it commits a turn that returns `Err`: use `App::server` or `Server::declare`"
-    )]
+    /// Lets this node run a kind whose turns commit also if they return `Err`. It is for the workflow engine and for Python, which
+    /// decide that themselves.
+    #[doc(hidden)]
     pub fn declare<S: GenServer + Wire>(&self, kind: &str, how: Kind<S>) -> Result<(), SpawnError> {
         self.0.node.add_kind(kind, Arc::new(how))
     }
 
-    /// As [`Store::stand_in`].
+    /// As [`EventStream::declare`](crate::names::EventStream::declare), for a name that is known only at run time.
+    #[doc(hidden)]
+    pub fn declare_stream<E>(&self, name: &str, stream: crate::Stream<E>) -> Result<(), SpawnError> {
+        self.0.node.add_stream(name, stream.declared)
+    }
+
+    /// Lets `how` handle the reminders and stored messages of the kinds with this prefix that this node does not run. Calls to them
+    /// still fail. Its server leaves memory after each turn.
     #[doc(hidden)]
     pub fn stand_in<S: GenServer + Wire>(&self, prefix: &'static str, how: Kind<S>) {
         self.0.node.add_stand_in(prefix, Arc::new(how));

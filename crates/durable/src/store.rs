@@ -3,18 +3,14 @@
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use genserver::{GenServer, Wire};
 use shards::{Archive, FactorError, Host, Recovery, SplitError};
 
-use crate::client::address::Durable;
 use crate::client::caller::Caller;
-use crate::error::{Error, SpawnError};
-use crate::kind::Kind;
+use crate::error::Error;
 use crate::leader::Leaders;
 use crate::node::Node;
 use crate::past::{self, Chosen, Past, PastError};
 use crate::status::{DueItem, Status};
-use crate::streams::Stream;
 
 /// The durable store on a node that keeps replicas. It dereferences to its [`Caller`]. Cloning is cheap.
 #[derive(Clone)]
@@ -32,42 +28,6 @@ impl Store {
 
     pub(crate) fn node(&self) -> &Node {
         &self.node
-    }
-
-    /// Lets this node run a kind of durable servers. Every node that opens the store must spawn the same kinds.
-    ///
-    /// # Errors
-    ///
-    /// [`SpawnError`]
-    #[deprecated(
-        since = "0.1.5",
-        note = "it commits a turn that returns `Err`: use `App::server` or `Server::declare`"
-    )]
-    pub fn spawn<S: GenServer + Wire>(
-        &self,
-        kind: &str,
-        how: impl Into<Kind<S>>,
-    ) -> Result<Durable<S>, SpawnError> {
-        self.node.add_kind(kind, Arc::new(how.into()))?;
-        Ok(self.caller.kind(kind))
-    }
-
-    /// Lets `how` handle the reminders and stored messages of the kinds with this prefix that this node does not run. Calls to them
-    /// still fail. Its server leaves memory after each turn.
-    #[doc(hidden)]
-    pub fn stand_in<S: GenServer + Wire>(&self, prefix: &'static str, how: Kind<S>) {
-        self.node.add_stand_in(prefix, Arc::new(how));
-    }
-
-    /// Lets the turns on this node [emit](crate::DurableCx::emit) to a stream, and runs its consumers. Every node that opens the
-    /// store must declare the same streams, before it spawns the kinds that emit to them.
-    ///
-    /// # Errors
-    ///
-    /// [`SpawnError::Declaration`]
-    #[deprecated(since = "0.1.5", note = "use `App::stream` or `EventStream::declare`")]
-    pub fn stream<E>(&self, name: &str, stream: Stream<E>) -> Result<(), SpawnError> {
-        self.node.add_stream(name, stream.declared)
     }
 
     /// Changes the replication factor to 1, 3 or 5, while calls go on. It returns when that is committed, and the replicas then move

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use clusterluck::durable::names::Server;
 use clusterluck::durable::{Caller, Kind, Problem, Settings, Store};
 use clusterluck::sim::bank::{self, Account};
 use clusterluck::sim::{self, Fault, SECOND, World};
@@ -53,12 +54,10 @@ pub async fn start(
     settings: impl Fn(Settings) -> Settings + Send + Sync + 'static,
 ) -> sim::Result<Stage> {
     let member = move |builder| {
-        let app = app(4).settings(&settings);
-        async {
-            let store = open(app, builder).await?;
-            store.spawn(KIND, Kind::new(Account::new).turn_timeout(TURN_TIMEOUT))?;
-            Ok(store)
-        }
+        let app = app(4)
+            .settings(&settings)
+            .server_with(Server::named(KIND), Kind::new(Account::new).turn_timeout(TURN_TIMEOUT));
+        open(app, builder)
     };
     let stage = Stage::start(world, member).await?;
     stage.everywhere(&KIND, |kind, store| bank::load(store.kind(kind)));

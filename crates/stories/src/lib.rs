@@ -2,7 +2,6 @@
 //!
 //! A *story* is a service, its load and its checker. Those of the durable store run in [`harness`], which adds the checks that
 //! hold for all of them.
-#![expect(deprecated, reason = "the released ways to declare a service stay tested")]
 #![expect(
     missing_docs,
     missing_debug_implementations,

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clusterluck::Builder;
+use clusterluck::durable::names::Server;
 use clusterluck::durable::{Caller, Kind, Store};
 use clusterluck::sim::transactions::{self, Ledger};
 use clusterluck::sim::{self, SECOND, World};
@@ -44,9 +45,8 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
 }
 
 async fn member(builder: Builder, shards: u16) -> sim::Result<Store> {
-    let store = open(app(shards), builder).await?;
-    store.spawn(KIND, Kind::new(Ledger::new).turn_timeout(TURN_TIMEOUT))?;
-    Ok(store)
+    let kind = Kind::new(Ledger::new).turn_timeout(TURN_TIMEOUT);
+    open(app(shards).server_with(Server::named(KIND), kind), builder).await
 }
 
 /// Callers rest while the cluster recovers, which saves most of a seed's work. Then each runs a few more operations.

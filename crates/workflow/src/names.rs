@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use durable::names::{Name, SortKey, checked};
-use durable::{Caller, IndexValues, Service, SpawnError, Store};
+use durable::{Caller, IndexValues, Service, SpawnError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -213,24 +213,10 @@ impl Queue {
     /// # Errors
     ///
     /// [`SpawnError::AlreadySpawned`]
-    #[expect(deprecated, reason = "the engine decides which of its turns commit")]
     pub fn declare(self, node: &Service, limits: Limits) -> Result<(), SpawnError> {
         node.declare(&[QUEUE_PREFIX, self.name].concat(), queue::kind(limits))?;
         queue::publish_limits(&node.caller(), self.name, limits);
         Ok(())
-    }
-
-    /// The same, for a program that [spawns](Workflows::spawn) its workflows in an open store.
-    ///
-    /// # Errors
-    ///
-    /// [`SpawnError::AlreadySpawned`]
-    #[deprecated(since = "0.1.5", note = "use `App::queue` or `Queue::declare`")]
-    #[expect(deprecated, reason = "it is deprecated too")]
-    pub fn spawn(self, store: &Store, limits: Limits) -> Result<QueueHandle, SpawnError> {
-        store.spawn(&[QUEUE_PREFIX, self.name].concat(), queue::kind(limits))?;
-        queue::publish_limits(store, self.name, limits);
-        Ok(self.handle(store))
     }
 }
 
@@ -267,7 +253,6 @@ impl<I, O> Task<I, O> {
     /// # Errors
     ///
     /// [`SpawnError::AlreadySpawned`]
-    #[expect(deprecated, reason = "the engine decides which of its turns commit")]
     pub fn declare(self, node: &Service, limits: Limits) -> Result<(), SpawnError>
     where
         O: Serialize + DeserializeOwned,

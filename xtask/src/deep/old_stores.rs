@@ -39,7 +39,15 @@ pub(super) fn run(root: &Path, only: &str) -> Result<Verdict> {
 /// Builds `examples/many-keys.rs` against the crates of a tree.
 fn build(root: &Path, tree: &Path, name: &str) -> Result<PathBuf> {
     let (package, target) = (root.join(FOLDER).join(name), root.join(FOLDER).join("target"));
-    write_package(&package, PROGRAM, &root.join("xtask/examples/many-keys.rs"), tree, &["durable"])?;
+    let mut text = fs::read_to_string(root.join("xtask/examples/many-keys.rs"))?;
+    if !["app", "app.rs"].iter().any(|app| tree.join("crates/clusterluck/src").join(app).exists()) {
+        let (rest, _) = text.split_once("async fn open(").context("many-keys.rs must end with `open`")?;
+        text = [rest, OPEN_WITHOUT_APP].concat();
+    }
+    let source = package.join("many-keys.rs");
+    fs::create_dir_all(&package)?;
+    fs::write(&source, text).with_context(|| format!("writing {}", source.display()))?;
+    write_package(&package, PROGRAM, &source, tree, &["durable"])?;
     cargo::run(
         cargo(&package).args(["build", "--target-dir"]).arg(&target).env("CARGO_PROFILE_DEV_OPT_LEVEL", "1"),
     )?;
@@ -115,3 +123,11 @@ const EMPTY_STATE_BYTES_MAX: u64 = 16 << 20;
 const PATIENCE: Duration = Duration::from_secs(900);
 const PROGRAM: &str = "many-keys";
 const FOLDER: &str = "target/old-stores";
+/// How a program of release 0.1.2 or 0.1.3 opens its store.
+const OPEN_WITHOUT_APP: &str = r#"async fn open(builder: clusterluck::Builder) -> Result<(Cluster, Store), Failed> {
+    let cluster = builder.start().await?;
+    let store = cluster.durable().founder("ash").settings(|settings| settings.shards(2)).open().await?;
+    store.spawn("notes", |_: &str| Note::default())?;
+    Ok((cluster, store))
+}
+"#;

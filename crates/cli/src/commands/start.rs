@@ -21,7 +21,7 @@ use clusterluck::{Cluster, NotJoined};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 use super::change::weight;
-use crate::account::{self, Account};
+use crate::account;
 use crate::args::{Options, duration, seed};
 use crate::cookie::{self, Found, reason};
 use crate::echo::{self, Echo};
@@ -278,12 +278,8 @@ impl Start {
             // After a restart, it must have the same role as before.
             builder = builder.rejoin(true);
         }
-        #[expect(
-            deprecated,
-            reason = "an app fails its start if the store does not open, and this node retries"
-        )]
         if self.demo_accounts {
-            builder = builder.durable_kind(account::KIND, |_: &str| Account::default());
+            builder = builder.declare_kinds(account::declare);
         }
         let cluster = builder
             .start()
@@ -297,7 +293,8 @@ impl Start {
             cluster.open_durable_or_retry(founder.as_str()).await.context("--durable")?;
         }
         if self.demo_orders {
-            crate::order::spawn(&cluster.durable().open_late().await?, self.id.as_str())?;
+            cluster.open_store(None, |same| same).await?;
+            crate::order::declare(cluster.durable_service(), self.id.as_str())?;
         }
         for (name, copies) in self.tables.iter().flatten() {
             cluster.open_table_or_retry::<Json>(name, *copies).await.context("--table")?;

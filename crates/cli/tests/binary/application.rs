@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clusterluck::durable::Store;
 use clusterluck::lock::Lock;
 use clusterluck::metrics::open_metrics;
 use clusterluck::prelude::*;
-use clusterluck::workflow::{Failure, Kind, Workflow, Workflows};
+use clusterluck::workflow::{Failure, Kind, Workflow};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -15,6 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::browser::Browser;
 use crate::keyed::{Add, Cart, Touch};
+use crate::kinds::serve;
 use crate::support::{Node, Place, eventually, in_time, line_of, pace, running};
 use crate::terminal::Terminal;
 use crate::ui::Page;
@@ -26,7 +26,6 @@ const PATIENCE: Duration = Duration::from_secs(100);
 /// `shop` has everything under [`KEY`], a mailbox that is backed up, and a steady load. `entry` has no data, and is the one to ask.
 struct Application<'a> {
     shop: Cluster,
-    store: Store,
     entry: Node<'a>,
     _lock: Lock,
     _load: JoinSet<()>,
@@ -37,9 +36,9 @@ impl<'a> Application<'a> {
         let shop = Cluster::builder("shop").cookie_file(place.cookie()).data_dir(place.path().join("shop"));
         let shop = shop.keyed("carts", |_: &str| Cart(0)).start().await.unwrap();
         let archive = clusterluck::durable::Archive::folder(place.path().join("archive"));
-        let open = shop.durable().founder("shop").shards(2).copies(1);
-        let store = open.settings(|settings| settings.archive(archive)).open().await.unwrap();
-        let accounts = store.spawn("accounts", |_: &str| Cart(0)).unwrap();
+        let store =
+            shop.open_store(Some("shop"), |store| store.shards(2).copies(1).archive(archive)).await.unwrap();
+        let accounts = serve(&shop, "accounts", |_: &str| Cart(0)).unwrap();
         store.ready(PATIENCE).await.unwrap();
         accounts.key(KEY).call(Add(42)).timeout(PATIENCE).await.unwrap();
         let notes = shop.table::<String>("notes").copies(1).open().await.unwrap();
@@ -65,7 +64,7 @@ impl<'a> Application<'a> {
         let entry = place.node("entry", &["--weight", "0", "--meet", &shop.address().to_string()]).await;
         eventually("entry reaches shop", async || entry.data(&["members"]).await[1]["connected"] == true)
             .await;
-        Self { shop, store, entry, _lock: lock, _load: load }
+        Self { shop, entry, _lock: lock, _load: load }
     }
 }
 
@@ -174,7 +173,7 @@ async fn the_page_shows_every_layer_finds_a_key_and_calls_a_durable_server() {
     assert_eq!(get("/key?key=nobody").await, json!([]));
     assert_eq!(application.shop.keyed_servers().active_keys("carts"), [KEY], "a search starts no server");
 
-    ui_store::fill(&application.store).await;
+    ui_store::fill(&application.shop).await;
     ui_store::routes_reject_bad_input(&page).await;
     let Some(mut browser) = Browser::start(&place).await else { return };
     // This is the address of a search in earlier releases.
@@ -216,15 +215,17 @@ async fn every_metric_of_the_alerts_and_the_dashboard_exists_and_clients_add_no_
         .await
         .unwrap_err();
     shop.locks(["shop"]).await.unwrap().write("billing").at_once().await.unwrap_err();
-    let store = shop.durable().founder("shop").shards(2).copies(1).open().await.unwrap();
+    let store = shop.open_store(Some("shop"), |store| store.shards(2).copies(1)).await.unwrap();
     let idle = clusterluck::durable::Stream::<u8>::new().consumer("idle", |_| async { Ok::<(), String>(()) });
-    store.stream("idle", idle).unwrap();
+    clusterluck::durable::names::EventStream::named("idle").declare(shop.durable_service(), idle).unwrap();
     eventually("the consumer has a lag", async || open_metrics(&shop.metrics()).contains("_lag_events{"))
         .await;
     let fail = |wf: Workflow, (): ()| async move {
         wf.step("fail", |_| async { Err::<(), _>(Failure::permanent("no")) }).await
     };
-    Workflows::spawn(&store, "failing", Kind::new(fail)).unwrap().key("1").execute(&()).await.unwrap_err();
+    let failing = clusterluck::workflow::names::Flow::named("failing");
+    failing.declare(shop.durable_service(), Kind::new(fail)).unwrap();
+    store.get(failing).key("1").execute(&()).await.unwrap_err();
     let client = Client::builder().cookie_file(place.cookie());
     let _client = client.seed(shop.address().to_string()).connect().await.unwrap();
 

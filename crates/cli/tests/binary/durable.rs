@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::guide::from_runbooks;
+use crate::kinds::serve;
 use crate::schemas::assert_valid;
 use crate::support::{Node, Place, eventually, in_time};
 
@@ -32,7 +33,7 @@ async fn numbers(place: &Place, ports: &[String]) -> (Client, Registers<u64>) {
         .await
         .unwrap();
     client.durable_store().ready(PATIENCE).await.unwrap();
-    let numbers = client.registers("numbers");
+    let numbers = client.durable_store().registers("numbers");
     (client, numbers)
 }
 
@@ -242,8 +243,8 @@ async fn an_operator_calls_a_durable_key_and_sees_its_state_and_reminders() {
     let place = Place::new();
     let builder = Cluster::builder("bank").cookie_file(place.cookie()).data_dir(place.path().join("bank"));
     let cluster = builder.start().await.unwrap();
-    let store = cluster.durable().shards(1).open().await.unwrap();
-    store.spawn("alarms", |_: &str| Alarm { rings: 0 }).unwrap();
+    let store = cluster.open_store(None, |store| store.shards(1)).await.unwrap();
+    serve(&cluster, "alarms", |_: &str| Alarm { rings: 0 }).unwrap();
     store.ready(PATIENCE).await.unwrap();
     let (cookie, port) = (place.cookie().display().to_string(), cluster.address().port().to_string());
     let run = async |arguments: &[&str]| {
@@ -259,8 +260,7 @@ async fn an_operator_calls_a_durable_key_and_sees_its_state_and_reminders() {
     assert!(run(&["servers", "alarms"]).await.to_string().contains("has a server for each key"));
     assert_eq!(run(&["durable", "discard", "alarms", "ada"]).await["ok"], false);
     let misspelt = store.kind::<Alarm>("alarm");
-    store
-        .spawn("senders", move |_: &str| Sender(misspelt.key("ada")))
+    serve(&cluster, "senders", move |_: &str| Sender(misspelt.key("ada")))
         .unwrap()
         .key("a")
         .ring()
@@ -299,9 +299,9 @@ async fn an_operator_ends_a_turn_that_hangs_and_retries_or_discards_its_message(
     let place = Place::new();
     let builder = Cluster::builder("bank").cookie_file(place.cookie()).data_dir(place.path().join("bank"));
     let cluster = builder.start().await.unwrap();
-    let store = cluster.durable().shards(1).open().await.unwrap();
+    let store = cluster.open_store(None, |store| store.shards(1)).await.unwrap();
     let kind = Kind::new(|_| Export).retry(Retry::default().set_aside_after(1));
-    let exports = store.spawn("exports", kind).unwrap();
+    let exports = serve(&cluster, "exports", kind).unwrap();
     let (cookie, port) = (place.cookie().display().to_string(), cluster.address().port().to_string());
     let durable = async |arguments: &[&str]| {
         let options = ["--cookie-file", &cookie, "--port", &port, "--timeout", "100s"];

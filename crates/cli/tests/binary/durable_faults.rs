@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::transfers::{Transfers, Wallet};
+use crate::kinds::serve;
 use crate::lab::{Lab, address};
 use crate::support::{Node, Place, in_time, sized};
 
@@ -43,9 +44,9 @@ async fn the_bank_keeps_every_promise_on_real_processes() {
 async fn node() {
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     let cluster = Builder::from_env().unwrap().start().await.unwrap();
-    let store = cluster.durable().founder("n0").shards(sized(4, 16)).open().await.unwrap();
-    store.spawn(KIND, Account::new).unwrap();
-    store.spawn(transfers::KIND, |_: &str| Wallet::default()).unwrap();
+    cluster.open_store(Some("n0"), |store| store.shards(sized(4, 16))).await.unwrap();
+    serve(&cluster, KIND, Account::new).unwrap();
+    serve(&cluster, transfers::KIND, |_: &str| Wallet::default()).unwrap();
     tokio::io::stdin().read_to_end(&mut Vec::new()).await.unwrap();
 }
 
@@ -190,7 +191,7 @@ impl Bank<'_> {
     /// Notes how long it takes until every shard has acknowledged a write. Then the callers go on for a while under the fault.
     async fn outage(&mut self, fault: &'static str, began: Instant) {
         println!("{:.1?}: {fault}", began - self.began);
-        let (probes, mut writes) = (self.client.registers::<u64>("probes"), JoinSet::new());
+        let (probes, mut writes) = (self.client.durable_store().registers::<u64>("probes"), JoinSet::new());
         // Enough keys for each shard to have some.
         for key in 0..sized(24_u64, 128) {
             writes.spawn(probes.set(&key.to_string(), key).timeout(PATIENCE).into_future());

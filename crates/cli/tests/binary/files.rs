@@ -101,7 +101,13 @@ async fn an_interrupted_backup_leaves_no_file_and_the_next_one_runs() {
     let client = client.seed(format!("127.0.0.1:{}", ash.port)).connect().await.unwrap();
     let (value, patience) = ("x".repeat(4 * RELAYED_BYTES as usize), std::time::Duration::from_secs(100));
     client.durable_store().ready(patience).await.unwrap();
-    client.registers::<String>("texts").set("key", value.clone()).timeout(patience).await.unwrap();
+    client
+        .durable_store()
+        .registers::<String>("texts")
+        .set("key", value.clone())
+        .timeout(patience)
+        .await
+        .unwrap();
     ash.change(&["table", "t", "set", "key", &value]).await;
 
     for backup in [&["table", "t", "backup", "backups/table"][..], &["durable", "backup", "backups/store"]] {

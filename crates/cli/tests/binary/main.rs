@@ -1,5 +1,4 @@
 //! The built binary against real nodes on real sockets.
-#![expect(deprecated, reason = "the released ways to open the store stay tested")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod application;
@@ -29,6 +28,7 @@ mod groups;
 mod guide;
 mod keyed;
 mod keys;
+mod kinds;
 mod lab;
 mod local;
 mod lock_faults;

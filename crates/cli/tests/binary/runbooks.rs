@@ -60,8 +60,9 @@ async fn no_runbook_loses_a_write_or_a_lock() {
 async fn follow_under_load() {
     let place = Place::new();
     let voters: Vec<String> = ["a", "b", "c"].map(String::from).into();
-    let program = declared("load", &place.cookie().display().to_string(), &voters).durable("a").weight(0);
+    let program = declared("load", &place.cookie().display().to_string(), &voters).weight(0);
     let program = program.data_dir(place.path().join("load")).start().await.unwrap();
+    program.open_store(Some("a"), |same| same).await.unwrap();
     let mut drill = Drill { place: &place, nodes: Vec::new(), voters, seed: program.address().to_string() };
     for id in ["a", "b", "c"] {
         drill.add(id).await;
@@ -137,7 +138,7 @@ fn unagreed(place: &Place) -> Vec<String> {
 
 /// The registers have their last acknowledged values.
 async fn assert_registered(program: &Cluster, registered: BTreeMap<String, u64>, runbook: Runbook) {
-    let registers = program.durable().caller().registers::<u64>(TABLE);
+    let registers = program.durable_store().registers::<u64>(TABLE);
     for (key, value) in registered {
         let found = in_time(crate::durable::read(&registers, &key)).await;
         assert_eq!(found, Some(value), "{runbook:?} has lost the register {key}");
@@ -259,11 +260,8 @@ async fn serve(settings: &str) {
         serde_json::from_str(settings).unwrap();
     let mut terminated = signal(SignalKind::terminate()).unwrap();
     let builder = declared(&id, &cookie, &voters).data_dir(data).meet(seed);
-    // The founder opens the store itself, because a builder cannot choose the number of shards.
-    let node = if id == "a" { builder } else { builder.durable("a") }.start().await.unwrap();
-    if id == "a" {
-        node.durable().founder("a").shards(sized(4, 16)).open().await.unwrap();
-    }
+    let node = builder.start().await.unwrap();
+    node.open_store(Some("a"), |store| store.shards(sized(4, 16))).await.unwrap();
     println!("\n{LISTENS}{}", node.address().port());
     let (mut input, mut events) = (tokio::io::stdin(), node.keyed_servers().events());
     let record_unagreed = async {
@@ -324,7 +322,7 @@ impl Load {
             unreadable: Arc::default(),
             counters: Arc::new(Mutex::new(counters)),
         };
-        let (registers, name) = (program.durable().caller().registers::<u64>(TABLE), prefix.clone());
+        let (registers, name) = (program.durable_store().registers::<u64>(TABLE), prefix.clone());
         let (registered, unreadable) = (Arc::clone(&load.registered), Arc::clone(&load.unreadable));
         load.repeat(move |number| {
             let (registers, key) = (registers.clone(), format!("{name}:{number}"));

@@ -94,8 +94,12 @@ async fn an_app_is_live_and_not_ready_while_its_store_opens() {
 async fn a_program_without_an_app_is_live_while_its_store_opens_and_then_frees_the_address() {
     let place = Place::new();
     let (pipe, port) = (slow_store(&place).await, place.reserve_port());
-    let builder = Cluster::builder("n1").cookie_file(place.cookie()).data_dir(place.path()).durable("n1");
-    let start = builder.metrics_listen(format!("127.0.0.1:{port}")).start();
+    let builder = Cluster::builder("n1").cookie_file(place.cookie()).data_dir(place.path());
+    let start = async {
+        let node = builder.metrics_listen(format!("127.0.0.1:{port}")).start().await?;
+        node.open_store(Some("n1"), |same| same).await?;
+        Ok::<_, clusterluck::StartError>(node)
+    };
     let (node, ()) = tokio::join!(start, probe_during_start(&port, pipe));
     let _node = node.unwrap();
     assert_eq!(readiness(&port).await, None);

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use clusterluck::durable::{Batch, Kind, Log, Map, Store, Stream};
+use clusterluck::durable::{Batch, Kind, Log, Map, Stream};
 use clusterluck::prelude::*;
 use serde_json::{Value, json};
 
 use crate::browser::Browser;
+use crate::kinds::serve;
 use crate::support::eventually;
 use crate::ui::Page;
 
@@ -47,11 +48,13 @@ impl Customer {
 }
 
 /// Stores 31 customers. [`ADA`] has collections, a reminder and a message that fails. The stream's consumer fails too.
-pub(crate) async fn fill(store: &Store) {
+pub(crate) async fn fill(cluster: &Cluster) {
     let export = |_: Batch<u64>| async { Err::<(), _>("the warehouse is down") };
-    store.stream("deposits", Stream::new().consumer("<i>export", export)).unwrap();
+    clusterluck::durable::names::EventStream::named("deposits")
+        .declare(cluster.durable_service(), Stream::new().consumer("<i>export", export))
+        .unwrap();
     let kind = Kind::new(|_: &str| Customer::default()).index("cents", |one: &Customer| Some(one.cents));
-    let customers = store.spawn("customers", kind).unwrap();
+    let customers = serve(cluster, "customers", kind).unwrap();
     let patience = Duration::from_secs(100);
     for number in 0..30 {
         customers.key(format!("k{number:02}")).deposit(number + 1).timeout(patience).await.unwrap();

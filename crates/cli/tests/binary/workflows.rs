@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clusterluck::Cluster;
-use clusterluck::durable::Store;
 use clusterluck::metrics::open_metrics;
+use clusterluck::workflow::names::Signal;
 use clusterluck::workflow::names::{Flow, View};
 use clusterluck::workflow::{Failure, Kind, Retry, Workflow, Workflows};
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ async fn order(wf: Workflow, has_courier: Arc<AtomicBool>, cents: u64) -> Result
     let deadline = wf.now("paid at").await + DAY;
     wf.set_label("packing");
     tokio::select! {
-        packed = wf.signal::<u8>("packed") => drop(packed?),
+        packed = wf.receive(Signal::<u8>::named("packed")) => drop(packed?),
         expired = wf.sleep_until("deadline", deadline) => expired?,
     }
     wf.set_label("shipping");
@@ -56,23 +56,23 @@ async fn import(wf: Workflow, pages: u32) -> Result<(), Failure> {
     for page in 0..pages {
         wf.step("page", |_| async move { Ok(page) }).await?;
     }
-    wf.signal("done").await
+    wf.receive(Signal::named("done")).await
 }
 
-async fn open(place: &Place) -> (Cluster, Store) {
+async fn open(place: &Place) -> Cluster {
     let node = Cluster::builder("shop").cookie_file(place.cookie()).data_dir(place.path().join("shop"));
     let shop = node.start().await.unwrap();
-    let store = shop.durable().founder("shop").shards(2).copies(1).open().await.unwrap();
+    let store = shop.open_store(Some("shop"), |store| store.shards(2).copies(1)).await.unwrap();
     store.ready(PATIENCE).await.unwrap();
-    (shop, store)
+    shop
 }
 
 #[tier::slow]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
     let (place, has_courier) = (Place::new(), Arc::new(AtomicBool::new(false)));
-    let (first, store) = open(&place).await;
-    let imports = Workflows::spawn(&store, "imports", Kind::new(import)).unwrap();
+    let first = open(&place).await;
+    let imports = declare(&first, "imports", Kind::new(import));
     imports.key("2025").start(&45).timeout(PATIENCE).await.unwrap();
     let is_waiting =
         async || imports.key("2025").describe().await.is_ok_and(|run| run.status.name() == "waiting");
@@ -80,12 +80,15 @@ async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
     first.shutdown(PATIENCE).await;
 
     // The second build has no imports.
-    let ((shop, store), courier) = (open(&place).await, Arc::clone(&has_courier));
+    let (shop, courier) = (open(&place).await, Arc::clone(&has_courier));
     let retry = Retry::default().backoff(Duration::from_millis(40), DAY).pause_after(3);
     let orders = Kind::new(move |wf, cents| order(wf, Arc::clone(&courier), cents));
-    let orders = orders.retry(retry).signal::<u8>("packed").signal::<String>("note");
-    Workflows::spawn(&store, "orders", orders).unwrap();
-    Workflows::spawn(&store, "mail", Kind::new(mail)).unwrap();
+    let orders = orders
+        .retry(retry)
+        .accepting(Signal::<u8>::named("packed"))
+        .accepting(Signal::<String>::named("note"));
+    declare(&shop, "orders", orders);
+    declare(&shop, "mail", Kind::new(mail));
     let entry = place.node("entry", &["--weight", "0", "--meet", &shop.address().to_string()]).await;
     eventually("entry reaches the store", async || run(&entry, "list").await.success).await;
 
@@ -112,18 +115,18 @@ async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
     let (metrics, health) = (open_metrics(&shop.metrics()), shop.health().await);
     assert!(metrics.contains("workflow_runs_total{kind=\"orders\",outcome=\"completed\"} 2.0"), "{metrics}");
     assert_eq!(health.findings, []);
-    a_step_that_hangs_is_shown(&entry, &store).await;
-    a_divergence_is_shown_and_accepted(&place, &entry, &store).await;
+    a_step_that_hangs_is_shown(&entry, &shop).await;
+    a_divergence_is_shown_and_accepted(&place, &entry, &shop).await;
 }
 
-async fn a_divergence_is_shown_and_accepted(place: &Place, node: &Node<'_>, store: &Store) {
+async fn a_divergence_is_shown_and_accepted(place: &Place, node: &Node<'_>, shop: &Cluster) {
     static IS_FLIPPED: AtomicBool = AtomicBool::new(false);
     let payroll = async |wf: Workflow, (): ()| {
         let person = if IS_FLIPPED.load(Ordering::Relaxed) { "bob" } else { "<b>ada" };
         wf.step("pay", async |_| Ok(())).input(person).await?;
-        wf.signal::<()>("go").await
+        wf.receive(Signal::<()>::named("go")).await
     };
-    Workflows::spawn(store, "payrolls", Kind::new(payroll).build_id("v1.2")).unwrap();
+    declare(shop, "payrolls", Kind::new(payroll).build_id("v1.2"));
     let has = async |key, field: &str, text: &str| {
         let shown = data(node, &format!("show payrolls {key}")).await;
         shown["run"]["status"] != "running"
@@ -165,17 +168,11 @@ async fn a_divergence_is_shown_and_accepted(place: &Place, node: &Node<'_>, stor
     browser.close().await;
 }
 
-async fn a_step_that_hangs_is_shown(node: &Node<'_>, store: &Store) {
+async fn a_step_that_hangs_is_shown(node: &Node<'_>, shop: &Cluster) {
     let hang = |wf: Workflow, (): ()| async move {
         wf.step("hang", |_| std::future::pending::<Result<(), Failure>>()).timeout(DAY).await
     };
-    Workflows::spawn(store, "calls", Kind::new(hang))
-        .unwrap()
-        .key("1")
-        .start(&())
-        .timeout(PATIENCE)
-        .await
-        .unwrap();
+    declare(shop, "calls", Kind::new(hang)).key("1").start(&()).timeout(PATIENCE).await.unwrap();
     eventually("top has the step", async || {
         let update = node.data(&["top", "-n", "1", "--interval", "200ms", "--timeout", "60s"]).await;
         let is_it =
@@ -402,4 +399,14 @@ async fn the_page_leads_to_a_stuck_run_and_retries_it(place: &Place, node: &Node
     browser.submit("#signal", "hurry").await;
     browser.shows(&["sent the signal `hurry`"]).await;
     browser.close().await;
+}
+
+fn declare<I, O>(shop: &Cluster, name: &'static str, kind: Kind<I, O>) -> Workflows<I, O>
+where
+    I: serde::Serialize + serde::de::DeserializeOwned + 'static,
+    O: serde::Serialize + 'static,
+{
+    let flow = Flow::named(name);
+    flow.declare(shop.durable_service(), kind).unwrap();
+    shop.durable_store().get(flow)
 }

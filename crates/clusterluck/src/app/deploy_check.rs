@@ -95,10 +95,10 @@ impl App {
 }
 
 async fn open_inert(cluster: &Cluster) -> Result<Caller, CheckError> {
-    let store = cluster.durable().open_late().await.map_err(StartError::from)?;
+    let store = cluster.open_store(None, |same| same).await.map_err(StartError::from)?;
     store.ready(PATIENCE).await.map_err(workflow::Error::from)?;
     for name in workflow_kinds(&store).await? {
-        Workflows::<Value, Value>::spawn_inert(&store, &name).map_err(StartError::from)?;
+        Workflows::<Value, Value>::spawn_inert(cluster.durable_service(), &name).map_err(StartError::from)?;
     }
     Ok(Caller::clone(&store))
 }

@@ -1,97 +1,52 @@
 //! Durable servers and registers.
 
-use std::fmt;
-use std::sync::Arc;
-
 use durable::names::Name;
-use durable::{Caller, Calls, Durable, OpenError, Registers, Settings, Store, Transaction};
-use genserver::Wire;
-use layers::DurableLayer;
+use durable::{Caller, Calls, Durable, OpenError, Service, Settings, Store, Transaction};
 
 use crate::client::Client;
 use crate::cluster::Cluster;
 
-/// The durable store of a node, before it is opened. From [`Cluster::durable`].
-///
-/// Its settings apply only to the deprecated [`open`](Self::open). Give them to an [`App`](crate::app::App) instead.
-#[must_use = "nothing is opened until `open` is awaited"]
-pub struct OpenDurable {
-    layer: Arc<DurableLayer>,
-    settings: Settings,
-    #[cfg(feature = "service")]
-    probes: Option<netkernel::Address>,
-}
-
-impl OpenDurable {
-    /// Names the node that founds the store, the same on every node. It does so once every member and every seed
-    /// has answered that it has no store. Without this, only a node without seeds founds a store.
-    pub fn founder(self, id: impl AsRef<str>) -> Self {
-        self.founder_from(id.as_ref(), &overriding("the program", founder_variable().as_deref()))
-    }
-
-    /// `setting` is where an operator changes it.
-    pub(crate) fn founder_from(mut self, id: &str, setting: &str) -> Self {
-        self.settings = self.settings.founder(self.layer.node().as_str() == id).named_founder(id, setting);
-        self
-    }
-
-    /// The number of shards of a new store: a power of two from 1 to 256. Default 16. An operator can split them later.
-    pub fn shards(mut self, shards: u16) -> Self {
-        self.settings = self.settings.shards(shards);
-        self
-    }
-
-    /// The replication factor of a new store: 1, 3 or 5. Default 3. [`Store::set_replication_factor`] changes it later.
-    pub fn copies(mut self, copies: u8) -> Self {
-        self.settings = self.settings.copies(copies);
-        self
-    }
-
-    /// Changes any other of the [`Settings`].
-    pub fn settings(mut self, change: impl FnOnce(Settings) -> Settings) -> Self {
-        self.settings = change(self.settings);
-        self
-    }
-
-    /// Opens this node's files, so that it keeps replicas. It does not wait for other nodes: calls do, and so does
-    /// [`ready`](Caller::ready).
+impl Cluster {
+    /// Calls the durable store, also from a member that keeps no replicas. Give such a member the weight 0.
     ///
-    /// # Errors
-    ///
-    /// [`OpenError`]. The node does not retry by itself: call this again, or exit.
-    #[deprecated(since = "0.1.4", note = "declare the service with `clusterluck::app::App`")]
-    pub async fn open(self) -> Result<Store, OpenError> {
-        self.open_late().await
+    /// An [`App`](crate::app::App) opens the store on the other members.
+    #[must_use]
+    pub fn durable_store(&self) -> Caller {
+        self.durable_service().caller()
     }
 
-    /// For the command line and the Python package, which learn of a store after their node has started.
+    /// Where a program without an app declares its kinds.
     #[doc(hidden)]
-    pub async fn open_late(self) -> Result<Store, OpenError> {
-        let opening = self.layer.service.open(self.settings);
+    #[must_use]
+    pub fn durable_service(&self) -> &Service {
+        &self.layers().durable.service
+    }
+
+    /// Opens this node's files, so that it keeps replicas. It is for the command line and the Python package, which learn of a store
+    /// after their node has started. Without a founder, only a node without seeds founds a store.
+    #[doc(hidden)]
+    pub async fn open_store(
+        &self,
+        founder: Option<&str>,
+        change: impl FnOnce(Settings) -> Settings,
+    ) -> Result<Store, OpenError> {
+        let mut settings = change(self.layers().durable.settings());
+        if let Some(founder) = founder {
+            settings = self.with_founder(
+                settings,
+                founder,
+                &overriding("the program", founder_variable().as_deref()),
+            );
+        }
+        let opening = self.durable_service().open(settings);
         #[cfg(feature = "service")]
-        let opening = crate::service::Exporter::during(self.probes, opening);
+        let opening = crate::service::Exporter::during(self.run_settings().2, opening);
         opening.await
     }
 
-    /// Calls the store without opening it here, from a member that keeps no replicas. Give such a member the weight 0.
-    #[must_use]
-    pub fn caller(self) -> Caller {
-        self.layer.service.caller()
-    }
-}
-
-impl Cluster {
-    /// The store of durable servers and registers. It needs the feature `durable` and a [data directory](crate::Builder::data_dir).
-    ///
-    /// An [`App`](crate::app::App) opens it. A member that keeps no replicas calls it through [`OpenDurable::caller`].
-    pub fn durable(&self) -> OpenDurable {
-        let layer = Arc::clone(&self.layers().durable);
-        OpenDurable {
-            settings: layer.settings(),
-            layer,
-            #[cfg(feature = "service")]
-            probes: self.run_settings().2,
-        }
+    /// `setting` is where an operator changes the founder.
+    pub(crate) fn with_founder(&self, settings: Settings, id: &str, setting: &str) -> Settings {
+        settings.founder(self.layers().durable.node().as_str() == id).named_founder(id, setting)
     }
 
     /// Opens the store for `clusterluck start`. Unless the arguments are invalid, a failure is retried in the background.
@@ -101,7 +56,8 @@ impl Cluster {
             Some(variable) => overriding("`--durable`", Some(&variable)),
             None => format!("`--durable` or {FOUNDER_VARIABLE}"),
         };
-        let OpenDurable { layer, settings, .. } = self.durable().founder_from(founder, &setting);
+        let layer = std::sync::Arc::clone(&self.layers().durable);
+        let settings = self.with_founder(layer.settings(), founder, &setting);
         if let Some(retry) = layer.open_or_retry(settings).await? {
             self.run(retry);
         }
@@ -126,20 +82,6 @@ impl Client {
     #[must_use]
     pub fn durable<S>(&self, kind: &str) -> Durable<S> {
         self.durable_store().kind(kind)
-    }
-
-    /// The registers of that name in the members' durable store.
-    ///
-    /// This is for a name that is known only at run time. Otherwise use [`get`](Self::get) with a [`Register`](durable::names::Register).
-    #[must_use]
-    pub fn registers<T: Wire>(&self, name: &str) -> Registers<T> {
-        self.durable_store().registers(name)
-    }
-}
-
-impl fmt::Debug for OpenDurable {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("OpenDurable").field("settings", &self.settings).finish_non_exhaustive()
     }
 }
 

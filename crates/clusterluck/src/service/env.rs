@@ -211,8 +211,10 @@ impl Env {
         let builder = self.apply(builder, "TLS", parse::<String>, Builder::tls)?;
         #[cfg(feature = "durable")]
         let builder = self.apply(builder, "DURABLE", parse::<NodeId>, |builder, founder| {
-            builder.open_store(founder.clone(), move |open| {
-                open.founder_from(founder.as_str(), "CLUSTERLUCK_DURABLE")
+            builder.founded_by(founder.as_str()).declare(|cluster| async move {
+                let founded =
+                    |settings| cluster.with_founder(settings, founder.as_str(), "CLUSTERLUCK_DURABLE");
+                Ok(cluster.open_store(None, founded).await.map(drop)?)
             })
         })?;
         #[cfg(feature = "durable")]

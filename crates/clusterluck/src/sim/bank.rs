@@ -254,12 +254,13 @@ mod tests {
     }
 
     #[test]
-    #[expect(deprecated, reason = "it needs no app")]
     fn the_load_finds_the_reply_of_a_failed_turn() {
         let simulation = Simulation::new(|world| async move {
             let service = |builder: crate::Builder| async {
-                let store = builder.start().await?.durable().shards(1).open_late().await?;
-                store.spawn("accounts", |_: &str| Lenient)?;
+                let cluster = builder.start().await?;
+                durable::names::Server::named("accounts")
+                    .declare(cluster.durable_service(), durable::Kind::new(|_| Lenient))?;
+                let store = cluster.open_store(None, |store| store.shards(1)).await?;
                 Ok(store)
             };
             world.start(1, service).await?.each(|store| rollbacks_and_deletions(store.kind("accounts")));

@@ -40,7 +40,7 @@ fn send(server: &ServerName, messages: impl Iterator<Item = Bytes>) -> Vec<Optio
         let node = builder.ring("ring").data_dir("/data").start().await.unwrap();
         let _table = node.table::<String>("t").open().await.unwrap();
         let _locks = node.locks(["here"]).await.unwrap();
-        let _store = node.durable().founder("here").shards(1).copies(1).open_late().await.unwrap();
+        let _store = node.open_store(Some("here"), |store| store.shards(1).copies(1)).await.unwrap();
         let mut replies = Vec::new();
         for message in messages {
             drop(node.kernel().try_cast(&node.id(), server, message.clone()));

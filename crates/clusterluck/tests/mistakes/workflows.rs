@@ -25,7 +25,7 @@ async fn moved_by_its_first_attempt(wf: Workflow, name: String) {
 
 async fn shared(wf: Workflow, _: ()) -> Result<u8, Failure> {
     let number = std::rc::Rc::new(7);
-    wf.signal::<()>("go").await.map(|()| *number)
+    wf.receive(clusterluck::workflow::names::Signal::<()>::named("go")).await.map(|()| *number)
 }
 
 fn not_send() {

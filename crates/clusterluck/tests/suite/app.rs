@@ -96,7 +96,8 @@ fn a_client_a_handler_and_a_workflow_use_the_same_constants() {
 fn a_kind_moves_to_the_app_and_back_with_its_data() {
     let released = |builder| async {
         let node = start(App::new().stream(SALES).shards(1), builder).await?;
-        node.store().spawn("tills", |_: &str| Till::default())?;
+        // As `Store::spawn` of earlier releases, it commits an `Err`.
+        node.durable_service().declare("tills", durable::Kind::<Till>::default())?;
         Ok(node)
     };
     let total_after_a_refusal = |node: Arc<Node>| async move {

@@ -1,9 +1,5 @@
 //! Nodes and clients on a network in memory.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![cfg_attr(
-    feature = "durable",
-    expect(deprecated, reason = "the released ways to open the store stay tested")
-)]
 
 #[cfg(all(feature = "service", feature = "sim", feature = "workflow"))]
 mod app;
@@ -32,6 +28,8 @@ mod guarantees;
 mod holders;
 mod keyed;
 mod keys;
+#[cfg(all(feature = "durable", feature = "sim"))]
+mod kinds;
 mod life;
 #[cfg(feature = "locks")]
 mod locks;

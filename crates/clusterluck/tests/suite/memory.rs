@@ -10,6 +10,7 @@ use clusterluck::sim::{self, SECOND, Simulation};
 use clusterluck::{Builder, Cluster, client};
 
 use crate::common::builder;
+use crate::kinds::serve;
 
 /// Leaves a reference with its system, which keeps it until the last handle of that node is gone.
 struct Marker(Arc<()>);
@@ -27,7 +28,8 @@ async fn start(builder: Builder, marker: Arc<()>) -> sim::Result<Cluster> {
     cluster.spawn("marker", Marker(marker)).await?;
     cluster.table::<u64>("values").open().await?;
     cluster.spawn_keyed("probes", Probe::new)?;
-    cluster.durable().founder("n1").shards(1).open().await?.spawn("accounts", Account::new)?;
+    cluster.open_store(Some("n1"), |store| store.shards(1)).await?;
+    serve(&cluster, "accounts", Account::new)?;
     cluster.locks(["n1"]).await?;
     Ok(cluster)
 }

@@ -141,7 +141,6 @@ impl<S: GenServer + Wire> Server<S> {
     /// # Errors
     ///
     /// [`SpawnError`]
-    #[expect(deprecated, reason = "this is its successor")]
     pub fn declare(self, node: &Service, kind: Kind<S>) -> Result<(), SpawnError> {
         self.check(&kind)?;
         node.declare(self.name, kind.rolling_back_on_err())

@@ -25,8 +25,8 @@ pub(crate) fn state(input: &[u8]) -> bool {
         found(&rows);
         let Running { service, .. } = Running::open(kernel).await;
         let store = service.open(settings(1)).await.unwrap();
-        #[expect(deprecated, reason = "the store is open already")]
-        let shelves = store.spawn("k", |_: &str| Shelf::default()).unwrap();
+        durable::names::Server::<Shelf>::named("k").declare(&service, durable::Kind::default()).unwrap();
+        let shelves = store.kind::<Shelf>("k");
         let query = || shelves.rows::<Value, Value>("a", "map");
         drop(query().take(9).await);
         drop(query().after(&String::from_utf8_lossy(cursor)).take(9).await);
@@ -40,8 +40,9 @@ pub(crate) fn state(input: &[u8]) -> bool {
 /// Gives imports and the readers of feeds a kind to work on, which is `shelves`.
 pub(super) async fn declare_shelves(running: &Running) {
     let store = running.service.store().unwrap();
-    #[expect(deprecated, reason = "the store is open already")]
-    store.spawn("shelves", |_: &str| Shelf::default()).unwrap();
+    durable::names::Server::<Shelf>::named("shelves")
+        .declare(&running.service, durable::Kind::default())
+        .unwrap();
     store
         .declare_changes("shelves", Feed::new().consumer("mirror", async |_| Ok::<_, Infallible>(())))
         .unwrap();

@@ -97,7 +97,7 @@ impl Bell {
 
 #[test]
 fn a_store_that_is_restored_for_reading_runs_nothing_until_it_is_made_writable() {
-    let program: Build = Arc::new(|store| Ok(store.spawn("bells", Kind::<Bell>::default()).map(drop)?));
+    let program: Build = Arc::new(|store| Ok(store.serve("bells", Kind::<Bell>::default()).map(drop)?));
     let bell = |store: &Store| store.kind::<Bell>("bells").key("door");
     let (file, first) = (Arc::<Mutex<Vec<u8>>>::default(), Arc::clone(&program));
     let taken = Arc::clone(&file);

@@ -3,19 +3,33 @@
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
-use durable::{Contents, Settings, Store};
+use durable::names::Server;
+use durable::{Contents, Durable, Kind, Settings, SpawnError, Store};
+use genserver::{GenServer, Wire};
 use sim::{SECOND, World};
 
 use super::node::{self, Builder};
 use super::one_seed::in_a_world;
 
-/// What a program spawns and declares.
+/// What a program declares.
 pub(super) type Build = Arc<dyn Fn(&App) -> sim::Result + Send + Sync>;
 
 /// A node. It dereferences to its store.
 pub(super) struct App {
     pub(super) member: node::Cluster,
     pub(super) store: Store,
+}
+
+impl App {
+    /// Declares a kind, and returns its handle.
+    pub(super) fn serve<S: GenServer + Wire>(
+        &self,
+        name: &'static str,
+        kind: impl Into<Kind<S>>,
+    ) -> Result<Durable<S>, SpawnError> {
+        Server::named(name).declare(&self.member, kind.into())?;
+        Ok(self.kind(name))
+    }
 }
 
 impl Deref for App {

@@ -76,6 +76,7 @@ fn the_first_query_after_a_deploy_or_rollback_sees_a_change_in_the_last_key() {
             fill(&site, 1_500).await?;
             replace(&site, above(1_499)).await?;
             assert_eq!(top(&site, "large").await?, [1_500]);
+            site.freeze(&format!("{version}-changed-index"), || ()).await;
             replace(&site, above(1_500)).await?;
             assert_eq!(top(&site, "large").await?, [0_u32; 0]);
             Ok(())
@@ -257,4 +258,17 @@ fn an_index_outlasts_a_new_version_of_the_state_and_is_incomplete_for_a_build_th
         assert!(matches!(top(&site, "all").await, Err(Error::IndexIncomplete { .. })));
         Ok(())
     });
+}
+
+#[test]
+fn an_index_of_an_earlier_version_follows_a_deploy() {
+    for name in ["3-changed-index", "4-changed-index"] {
+        in_a_world(move |world| async move {
+            let site = super::frozen::Frozen::<()>::read(name).restore(&world, above(1_499)).await?;
+            assert_eq!(top(&site, "large").await?, [1_500]);
+            replace(&site, above(1_500)).await?;
+            assert_eq!(top(&site, "large").await?, [0_u32; 0]);
+            Ok(())
+        });
+    }
 }

@@ -589,8 +589,21 @@ fn a_feed_waits_for_version_5_of_the_store() {
         write(&site, "a=1").await;
         let held = site.with(async |store| store.get(CHANGES).next().await.map(drop)).await;
         assert!(held.unwrap_err().to_string().contains("version 5"));
+        site.freeze("4-feed", || ()).await;
         site.prepare(warehouse.build(|feed| feed), |settings| settings.hold_version(false));
         site.restart().await;
+        world.run_for(5 * SECOND).await;
+        assert_eq!(warehouse.mirror(), "a=1");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_feed_delivers_the_keys_of_a_store_of_version_4() {
+    in_a_world(|world| async move {
+        let warehouse = Warehouse::default();
+        let _site =
+            super::frozen::Frozen::<()>::read("4-feed").restore(&world, warehouse.build(|feed| feed)).await?;
         world.run_for(5 * SECOND).await;
         assert_eq!(warehouse.mirror(), "a=1");
         Ok(())

@@ -140,15 +140,6 @@ fn an_err_undoes_every_effect_of_its_turn() {
 }
 
 #[test]
-fn a_kind_that_is_spawned_without_a_constant_still_commits_its_err() {
-    with_products(|store| async move {
-        let tea = store.spawn("released", Kind::<Product>::default())?.key("tea");
-        assert_eq!([tea.sell(1).await?, tea.sell(1).await?], [Err(1), Ok(2)]);
-        Ok(())
-    });
-}
-
-#[test]
 fn an_idempotency_key_remembers_an_err() {
     with_products(|store| async move {
         let tea = store.get(PRODUCTS).key("tea");

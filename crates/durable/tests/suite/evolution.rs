@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use sim::SECOND;
 
 use super::builds::{Build, Site, on_build, shards};
+use super::frozen::Frozen;
 use super::one_seed::in_a_world;
 use super::shelf::{KIND, build};
 
@@ -234,8 +235,12 @@ fn a_state_without_field_names_gets_them_at_its_next_change() {
         let site =
             Site::start(&world, 1, (program::<first::Account>(), shards(1).hold_version(true)), None).await?;
         call(&site, "add", "501").await?;
-        site.prepare(program::<first::Account>(), |settings| settings.hold_version(false));
-        site.restart().await;
+        site.freeze("1-state-without-names", || ()).await;
+        Ok(())
+    });
+    in_a_world(|world| async move {
+        let site =
+            Frozen::<()>::read("1-state-without-names").restore(&world, program::<first::Account>()).await?;
         let size = async || {
             site.with(async |store| store.kind::<()>(KIND).key("ada").inspect().await)
                 .await

@@ -40,7 +40,7 @@ enum Fault {
 
 fn ledgers() -> Build {
     Arc::new(|store| {
-        store.spawn(KIND, Kind::new(|_| Ledger::default()))?;
+        store.serve(KIND, Kind::new(|_| Ledger::default()))?;
         Ok(())
     })
 }

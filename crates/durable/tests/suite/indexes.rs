@@ -73,7 +73,7 @@ fn a_query_merges_the_shards_in_both_directions_and_resumes_at_a_cursor() {
             assert_eq!(query(&store).prefix(&("y", 0)).take(99).await?.len(), 40);
             let misspelt = store.kind::<Shelf>(KIND).index::<u8>("lables").timeout(SECOND).next().await;
             assert!(matches!(misspelt, Err(Error::IndexIncomplete { .. })), "{misspelt:?}");
-            let twice = store.spawn("twice", indexed().index("labels", |_| Some(1)));
+            let twice = durable::names::Server::named("twice").check(&indexed().index("labels", |_| Some(1)));
             assert!(matches!(twice, Err(SpawnError::Declaration { .. })));
             Ok(())
         })

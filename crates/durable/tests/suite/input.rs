@@ -131,7 +131,7 @@ fn with_indexes() -> Build {
             .index("unwrapped", |order| Some(Decimal::from(order.month)))
             .index("address", |order| Some(IpAddr::from([10, 0, 0, order.month])))
             .index("duration", |order| Some(Duration::from_secs(order.month.into())));
-        Ok(app.spawn("orders", kind).map(drop)?)
+        Ok(app.serve("orders", kind).map(drop)?)
     })
 }
 

@@ -65,7 +65,7 @@ macro_rules! build {
 
             pub(super) fn build() -> Build {
                 let kind = || Kind::default().index("latest", |board: &Board| board.latest.clone());
-                Arc::new(move |app| Ok(app.spawn("boards", kind()).map(drop)?))
+                Arc::new(move |app| Ok(app.serve("boards", kind()).map(drop)?))
             }
         }
     };
@@ -327,7 +327,7 @@ impl Tree {
 #[tier::slow]
 #[test]
 fn a_new_map_deep_in_a_recursive_state_has_the_order_of_its_keys() {
-    let build: Build = Arc::new(|app| Ok(app.spawn("trees", Kind::<Tree>::default()).map(drop)?));
+    let build: Build = Arc::new(|app| Ok(app.serve("trees", Kind::<Tree>::default()).map(drop)?));
     on_build(1, build, async |site| {
         site.with(async |store| {
             let all = [9, 5, 1].map(Priority);

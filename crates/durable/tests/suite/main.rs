@@ -1,5 +1,4 @@
 //! Durable servers on a fixed list of members, in the simulation.
-#![expect(deprecated, reason = "the released ways to declare a service stay tested")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod backups;
@@ -15,6 +14,7 @@ mod deletion;
 mod evolution;
 mod exports;
 mod failing;
+mod frozen;
 mod imports;
 mod indexes;
 mod input;
@@ -48,3 +48,10 @@ mod values;
 mod variants;
 mod versions;
 mod wake_ups;
+
+impl notebook::App {
+    /// The umbrella's tests have another kind of node.
+    fn service(member: &durable::Member) -> &durable::Service {
+        member
+    }
+}

@@ -183,7 +183,8 @@ impl App {
     ) -> sim::Result<Self> {
         let (cluster, store) = node::open(builder, settings(Settings::default().shards(4))).await?;
         let kind = kind(Kind::new(|_| Notebook::default()).resource(store.system().node().to_string()));
-        Ok(Self { notes: store.spawn(KIND, kind)?, cluster, store })
+        Server::named(KIND).declare(Self::service(&cluster), kind)?;
+        Ok(Self { notes: store.kind(KIND), cluster, store })
     }
 
     pub(super) fn key(&self, key: &str) -> DurableAddr<Notebook> {

@@ -57,7 +57,7 @@ impl Office {
 }
 
 fn program() -> Build {
-    Arc::new(|app| Ok(app.spawn("offices", Kind::<Office>::default()).map(drop)?))
+    Arc::new(|app| Ok(app.serve("offices", Kind::<Office>::default()).map(drop)?))
 }
 
 async fn store_limit(site: &Site, key: &'static str) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use durable::macros::{Wire, server};
+use durable::names::EventStream;
 use durable::{ByNumber, DurableCx, Kind, Map, Stream};
 use genserver::{Cx, cbor};
 use rust_decimal::Decimal;
@@ -53,8 +54,8 @@ impl Sensor {
 
 fn program() -> Build {
     Arc::new(|app| {
-        app.stream("readings", Stream::<Reading<f64>>::new())?;
-        Ok(app.spawn("sensors", Kind::<Sensor>::default()).map(drop)?)
+        EventStream::named("readings").declare(&app.member, Stream::<Reading<f64>>::new())?;
+        Ok(app.serve("sensors", Kind::<Sensor>::default()).map(drop)?)
     })
 }
 

@@ -229,8 +229,8 @@ struct Shard {
 impl Scene {
     async fn start(world: World, count: usize, without: Option<Rule>) -> sim::Result<Self> {
         let service = move |builder: Builder| async move {
-            let (_, store) = node::open(builder, Settings::default().shards(4).without(without)).await?;
-            store.spawn(KIND, |_: &str| List::default())?;
+            let (member, store) = node::open(builder, Settings::default().shards(4).without(without)).await?;
+            Server::<List>::named(KIND).declare(&member, durable::Kind::default())?;
             Ok(store)
         };
         let nodes = world.start(count, service).await?;

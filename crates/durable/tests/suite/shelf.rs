@@ -106,7 +106,7 @@ pub(super) fn kind() -> Kind<Shelf> {
 
 pub(super) fn build<S: GenServer + Wire>(kind: impl Fn() -> Kind<S> + Send + Sync + 'static) -> Build {
     Arc::new(move |store| {
-        store.spawn(KIND, kind())?;
+        store.serve(KIND, kind())?;
         Ok(())
     })
 }

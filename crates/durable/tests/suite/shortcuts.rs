@@ -78,7 +78,7 @@ fn on_relays<F: Future<Output = sim::Result> + Send + 'static>(
         let begun = Begun::default();
         let shared = Arc::clone(&begun);
         let build: super::builds::Build = Arc::new(move |app| {
-            Ok(app.spawn("relays", settings(Kind::default().resource(Arc::clone(&shared)))).map(drop)?)
+            Ok(app.serve("relays", settings(Kind::default().resource(Arc::clone(&shared)))).map(drop)?)
         });
         let site = Site::start(&world, 1, (build, shards(1)), None).await?;
         site.notes_after(5).await;

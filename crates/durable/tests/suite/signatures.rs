@@ -109,7 +109,7 @@ macro_rules! program {
             pub(super) fn build(kinds: &'static [&str]) -> Build {
                 Arc::new(move |app| {
                     for kind in kinds {
-                        app.spawn(kind, Kind::<Account>::default())?;
+                        app.serve(kind, Kind::<Account>::default())?;
                     }
                     Ok(())
                 })

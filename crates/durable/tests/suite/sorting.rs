@@ -32,7 +32,7 @@ impl Product {
 }
 
 fn program(index: fn(&Product) -> Option<Decimal>) -> Build {
-    Arc::new(move |app| Ok(app.spawn("products", Kind::default().index("price", index)).map(drop)?))
+    Arc::new(move |app| Ok(app.serve("products", Kind::default().index("price", index)).map(drop)?))
 }
 
 fn products(store: &Store) -> Durable<Product> {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use durable::macros::Wire;
+use durable::names::EventStream;
 use durable::{DurableAddr, DurableCx, Kind, Rule, Store};
 use futures_util::future::join_all;
 use genserver::Cx;
@@ -72,9 +73,10 @@ fn build() -> Build {
             let exported = export.export(events.map(|event| event.value).collect());
             async { if exported.await? { Ok(()) } else { Err(sim::Error::from("it is not open yet")) } }
         };
-        store.stream(NOTES, durable::Stream::<u32>::new().consumer("export", consume))?;
-        store.stream(BOOKS, durable::Stream::<String>::new())?;
-        store.spawn(DIARIES, Kind::<Diary>::default())?;
+        EventStream::named(NOTES)
+            .declare(&store.member, durable::Stream::<u32>::new().consumer("export", consume))?;
+        EventStream::named(BOOKS).declare(&store.member, durable::Stream::<String>::new())?;
+        store.serve(DIARIES, Kind::<Diary>::default())?;
         Ok(())
     })
 }

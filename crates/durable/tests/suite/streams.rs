@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 
+use durable::names::EventStream;
 use durable::{Batch, ConsumerInfo, Error, Event, Events, Store, Stream, WhenFull};
 use sim::SECOND;
 
@@ -28,11 +29,11 @@ impl Export {
         let export = self.clone();
         Arc::new(move |store| {
             let export = export.clone();
-            store.stream(
-                STREAM,
+            EventStream::named(STREAM).declare(
+                &store.member,
                 configure(Stream::new()).consumer("export", move |batch| export.clone().take(batch)),
             )?;
-            store.spawn(KIND, kind())?;
+            store.serve(KIND, kind())?;
             Ok(())
         })
     }
@@ -71,8 +72,8 @@ where
 
 fn without_consumer() -> Build {
     Arc::new(|store| {
-        store.stream(STREAM, Stream::<u32>::new())?;
-        store.spawn(KIND, kind())?;
+        EventStream::named(STREAM).declare(&store.member, Stream::<u32>::new())?;
+        store.serve(KIND, kind())?;
         Ok(())
     })
 }
@@ -300,8 +301,8 @@ fn the_event_that_a_consumer_rejects_is_named_and_can_be_skipped() {
             export.lock().unwrap().extend(values.iter().filter(|_| is_good));
             std::future::ready(if is_good { Ok(()) } else { Err("malformed") })
         };
-        store.stream(STREAM, Stream::new().consumer("export", consume))?;
-        Ok(store.spawn(KIND, kind()).map(drop)?)
+        EventStream::named(STREAM).declare(&store.member, Stream::new().consumer("export", consume))?;
+        Ok(store.serve(KIND, kind()).map(drop)?)
     });
     on_build(1, build, move |site| {
         let taken = Arc::clone(&taken);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use durable::macros::Wire;
+use durable::names::EventStream;
 use durable::{DurableAddr, DurableCx, Error, Kind, Log, Refused, Store, Stream, Version};
 use genserver::{Cx, Executed, JsonRequest, ReplyTo};
 use serde::{Deserialize, Serialize};
@@ -85,9 +86,9 @@ impl Wallet {
 
 fn wallets() -> Build {
     Arc::new(|store| {
-        store.stream("changes", Stream::<u64>::new())?;
+        EventStream::named("changes").declare(&store.member, Stream::<u64>::new())?;
         let kind = Kind::new(|_| Wallet::default()).index("cents", |wallet: &Wallet| Some(wallet.cents));
-        store.spawn(KIND, kind)?;
+        store.serve(KIND, kind)?;
         Ok(())
     })
 }
@@ -155,8 +156,8 @@ fn all_turns_commit_or_the_caller_gets_the_typed_error_of_the_one_that_refused()
 
         assert_eq!(
             (payer.take(10).await?, payer.show().await?.1),
-            (Err(NoFunds(5)), 3),
-            "a plain call keeps its turn"
+            (Err(NoFunds(5)), 2),
+            "a plain call rolls back too"
         );
         let json = |tag: &str, text: &str| JsonRequest { tag: tag.into(), version: None, text: text.into() };
         let refused =
@@ -203,7 +204,7 @@ fn a_key_expires_although_its_transaction_took_longer_than_its_life() {
     in_a_world(|world| async move {
         world.set_limit("ms between expiries", 250);
         let build: Build = Arc::new(|store| {
-            store.spawn(KIND, Kind::new(|_| Wallet::default()).idle(SECOND / 10).delete_after(SECOND / 2))?;
+            store.serve(KIND, Kind::new(|_| Wallet::default()).idle(SECOND / 10).delete_after(SECOND / 2))?;
             Ok(())
         });
         let site = Site::start(&world, 1, (build, shards(2)), None).await?;

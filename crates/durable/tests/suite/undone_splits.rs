@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use durable::macros::Wire;
+use durable::names::EventStream;
 use durable::{Caller, Change, DurableAddr, DurableCx, Kind, Store};
 use genserver::Cx;
 use netkernel::Net;
@@ -61,8 +62,8 @@ async fn start(node: Builder) -> sim::Result<App> {
         return Ok(App { member, store: None });
     }
     let store = member.open(shards(2).copies(1)).await?;
-    store.stream(NOTES, durable::Stream::<u32>::new())?;
-    store.spawn(DIARIES, Kind::<Diary>::default())?;
+    EventStream::named(NOTES).declare(&member, durable::Stream::<u32>::new())?;
+    durable::names::Server::named(DIARIES).declare(&member, Kind::<Diary>::default())?;
     Ok(App { member, store: Some(store) })
 }
 

@@ -145,7 +145,7 @@ impl NewOffice {
 }
 
 fn program<S: genserver::GenServer + Wire + Default>() -> Build {
-    Arc::new(|app| Ok(app.spawn("offices", Kind::<S>::default()).map(drop)?))
+    Arc::new(|app| Ok(app.serve("offices", Kind::<S>::default()).map(drop)?))
 }
 
 fn with_store<F: Future<Output = sim::Result> + Send + 'static>(test: fn(Store) -> F) {

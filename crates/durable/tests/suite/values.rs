@@ -45,7 +45,7 @@ impl Account {
 }
 
 fn program<S: GenServer + Wire + Default>() -> Build {
-    Arc::new(|app| Ok(app.spawn("things", Kind::<S>::default()).map(drop)?))
+    Arc::new(|app| Ok(app.serve("things", Kind::<S>::default()).map(drop)?))
 }
 
 fn key<S>(store: &Store, name: &str) -> DurableAddr<S> {
@@ -246,6 +246,7 @@ fn a_register_takes_a_new_field_and_keeps_its_idempotency_key_when_the_version_r
             site.with(async move |store| store.registers::<Device>("devices").get(key).await)
         };
         let version = set("early").await?;
+        site.freeze("1-register", || format!("{version:?}")).await;
         site.prepare(program::<Account>(), |settings| settings.hold_version(false));
         site.restart().await;
         assert_eq!(set("early").await?, version);
@@ -260,5 +261,24 @@ fn a_register_takes_a_new_field_and_keeps_its_idempotency_key_when_the_version_r
             site.with(async |store| store.registers::<old::Device>("devices").get("late").await).await?;
         assert_eq!(older.into_value(), Some(device()));
         Ok(())
+    });
+}
+
+#[test]
+fn a_register_of_version_1_keeps_its_value_and_its_idempotency_key() {
+    in_a_world(|world| async move {
+        let frozen = super::frozen::Frozen::<String>::read("1-register");
+        let site = frozen.restore(&world, program::<Account>()).await?;
+        site.with(async move |store| {
+            let (devices, device) =
+                (store.registers("devices"), || old::Device { owner: Some("ada".to_owned()) });
+            assert_eq!(
+                format!("{:?}", devices.set("early", device()).idempotency_key("once").await?),
+                frozen.outside
+            );
+            assert_eq!(devices.get("early").await?.into_value(), Some(device()));
+            Ok(())
+        })
+        .await
     });
 }

@@ -94,8 +94,8 @@ impl Desk {
 
 fn program() -> Build {
     Arc::new(|app| {
-        app.stream("items", Stream::<Item>::new())?;
-        Ok(app.spawn("desks", Kind::<Desk>::default()).map(drop)?)
+        EventStream::named("items").declare(&app.member, Stream::<Item>::new())?;
+        Ok(app.serve("desks", Kind::<Desk>::default()).map(drop)?)
     })
 }
 
@@ -236,7 +236,7 @@ macro_rules! build {
             }
 
             pub(super) fn program() -> Build {
-                Arc::new(|app| Ok(app.spawn("shops", Kind::<Shop>::default()).map(drop)?))
+                Arc::new(|app| Ok(app.serve("shops", Kind::<Shop>::default()).map(drop)?))
             }
         }
     };
@@ -292,7 +292,7 @@ impl Till {
 #[tier::slow]
 #[test]
 fn the_later_of_two_variants_of_one_type_is_no_argument_reply_or_state() {
-    let program: Build = Arc::new(|app| Ok(app.spawn("tills", Kind::<Till>::default()).map(drop)?));
+    let program: Build = Arc::new(|app| Ok(app.serve("tills", Kind::<Till>::default()).map(drop)?));
     on_build(1, program, async |site| {
         site.with(async |store| {
             let till = store.kind::<Till>("tills").key("a");
@@ -388,7 +388,7 @@ fn draining_a_map_rounds_no_number() {
             long_floats::shop(&store, false).set(Either::Second(52.520_006_6), false).await
         })
         .await?;
-        site.switch_to(Arc::new(|app| Ok(app.spawn("shops", Kind::<Moving>::default()).map(drop)?))).await;
+        site.switch_to(Arc::new(|app| Ok(app.serve("shops", Kind::<Moving>::default()).map(drop)?))).await;
         let drained = site.with(async |store| store.kind::<Moving>("shops").key("false").drain().await).await;
         assert!(matches!(drained, Err(durable::Error::UnreadableState { .. })), "{drained:?}");
         Ok(())

@@ -224,7 +224,7 @@ pub(super) fn collection_info(Collection { field, is_log, len, first, .. }: Coll
 
 pub(super) fn not_open() -> Failure {
     failed(
-        "the durable store is not open on this node: ask one that runs with `--durable`, or calls `Cluster::durable`",
+        "the durable store is not open on this node: ask one that runs with `--durable`, or starts an `App`",
     )
 }
 

@@ -121,7 +121,6 @@ impl DurableLayer {
         let limits = (within(wait_ms), idempotency_key);
         let changed = match change {
             RunChange::Start(input) => limited(run.start(&value(None, &input).await?), limits).await,
-            #[expect(deprecated, reason = "the operator names the signal")]
             RunChange::Signal(name, json) => {
                 limited(run.signal(&name, &value(Some(&name), &json).await?), limits).await.map(|()| true)
             }

@@ -7,13 +7,15 @@ pub mod shelf;
 use std::time::Duration;
 
 use clusterluck::Builder;
+use clusterluck::durable::names::EventStream;
+use clusterluck::durable::names::Server;
 use clusterluck::durable::{Kind, Store, Stream};
 use clusterluck::sim::{self, SECOND, World};
 
 use self::check::CONSUMERS;
 use self::load::{INDEX, KIND, Load};
 use self::shelf::{SHORT_STREAM, Shelf, WHOLE_STREAM};
-use crate::harness::{COMPARED, Plan, Stage, Story, TURN_TIMEOUT, app, open};
+use crate::harness::{COMPARED, Plan, Stage, Story, TURN_TIMEOUT, app};
 
 pub const STORY: Story = Story {
     name: "collections",
@@ -61,21 +63,22 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
 
 async fn member(builder: Builder, load: Load) -> sim::Result<Store> {
     let world = World::current().expect("it runs in a simulation");
-    let store = open(app(2), builder).await?;
+    let node = app(2).start(builder).await?;
+    let (store, service) = (node.store().clone(), node.durable_service());
     let consumed = |stream: Stream<u64>, name| {
         let load = load.clone();
         stream.consumer(name, move |batch| load.clone().consume(name, batch))
     };
-    store.stream(WHOLE_STREAM, Stream::<u64>::new())?;
+    EventStream::named(WHOLE_STREAM).declare(service, Stream::<u64>::new())?;
     let short = Stream::new().limit(SHORT_STREAM_BYTES).timeout(SECOND / 2);
-    store.stream(SHORT_STREAM, CONSUMERS.into_iter().fold(short, consumed))?;
+    EventStream::named(SHORT_STREAM).declare(service, CONSUMERS.into_iter().fold(short, consumed))?;
     let mut kind = Kind::default().turn_timeout(TURN_TIMEOUT);
     if world.seed() % 4 >= 2 && load.is_stormy() && world.random().one_in(2) {
         let _is_first = store.system().set_host(LacksIndex);
     } else {
         kind = kind.index(INDEX, Shelf::indexed);
     }
-    store.spawn(KIND, kind)?;
+    Server::named(KIND).declare(service, kind)?;
     Ok(store)
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clusterluck::app::prelude::*;
 use clusterluck::durable::{Caller, Stream, WhenFull};
 use clusterluck::sim::{self, SECOND, World};
+use clusterluck::workflow::names::Signal;
 
 use super::check::{KEYS, Tallies};
 use super::load::Load;
@@ -73,7 +74,7 @@ async fn endless(wf: Workflow, (): ()) -> Result<(), Failure> {
         wf.step("work", work).await?;
         wf.sleep("rest", SECOND / 5).await?;
     }
-    wf.signal("never").await
+    wf.receive(Signal::named("never")).await
 }
 
 pub(super) const RETENTION: Duration = Duration::from_secs(2);

@@ -4,6 +4,7 @@ use clusterluck::Wire;
 use clusterluck::durable::{Caller, DurableAddr, Log};
 use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes};
 use clusterluck::sim::World;
+use clusterluck::workflow::names::Signal;
 use serde::{Deserialize, Serialize};
 
 use super::order::{Orders, TICK, Tick};
@@ -51,7 +52,7 @@ impl HandleCall<Post> for Account {
     async fn call(&mut self, post: Post, reply: ReplyTo<Result<u64, ()>>, cx: &mut Cx<Self>) -> Outcome {
         if let Effect::Relay(id) = post.effect {
             let run = cx.resource::<Orders>().expect("the kind has it").key(&post.run);
-            run.signal_from(cx, TICK, &Tick::Number(id)).expect("it is small");
+            run.send_from(cx, Signal::named(TICK), &Tick::Number(id)).expect("it is small");
         }
         let number = self.effects.len();
         self.effects.push((post.run, post.effect));

@@ -8,13 +8,14 @@ mod order;
 use std::time::Duration;
 
 use clusterluck::Builder;
+use clusterluck::durable::names::Server;
 use clusterluck::durable::{Kind, Store};
 use clusterluck::sim::{self, World};
 
 use self::account::{ACCOUNTS, Account};
 use self::load::Load;
 use self::order::Build;
-use crate::harness::{COMPARED, Plan, Stage, Story, TURN_TIMEOUT, app, open};
+use crate::harness::{COMPARED, Plan, Stage, Story, TURN_TIMEOUT, app};
 
 pub const STORY: Story = Story {
     name: "workflows",
@@ -57,15 +58,10 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
 }
 
 async fn member(builder: Builder, build: Build, is_strict: bool) -> sim::Result<Store> {
-    let mut app = app(2).settings(|store| store.journal_bytes(64 << 10));
-    if is_strict {
-        app = order::declare(app, build);
-    }
-    let store = open(app, builder).await?;
+    let app = order::declare(app(2).settings(|store| store.journal_bytes(64 << 10)), build, is_strict);
+    let node = app.start(builder).await?;
+    let store = node.store().clone();
     let accounts = Kind::<Account>::default().turn_timeout(TURN_TIMEOUT);
-    store.spawn(ACCOUNTS, accounts.resource(order::orders(&store)))?;
-    if !is_strict {
-        order::spawn(&store, build)?;
-    }
+    Server::named(ACCOUNTS).declare(node.durable_service(), accounts.resource(order::orders(&store)))?;
     Ok(store)
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clusterluck::app::App;
 use clusterluck::durable::names::Server;
-use clusterluck::durable::{Caller, DurableCall, SpawnError, Store};
+use clusterluck::durable::{Caller, DurableCall};
 use clusterluck::host;
 use clusterluck::sim::history::History;
 use clusterluck::sim::{Random, SECOND, World};
-use clusterluck::workflow::names::Flow;
+use clusterluck::workflow::names::{Flow, Signal};
 use clusterluck::workflow::{Failure, Kind, Retry, Step, Workflow, Workflows};
 use serde::{Deserialize, Serialize};
 
@@ -72,14 +72,12 @@ pub(super) fn orders(caller: &Caller) -> Orders {
     Workflows::new(caller, ORDERS)
 }
 
-pub(super) fn spawn(store: &Store, build: Build) -> Result<(), SpawnError> {
-    let (orders, parcels) = kinds(build, false);
-    Workflows::spawn(store, ORDERS, orders)?;
-    Workflows::spawn(store, PARCELS, parcels).map(drop)
-}
-
-pub(super) fn declare(app: App, build: Build) -> App {
-    let (orders, parcels) = kinds(build, true);
+pub(super) fn declare(app: App, build: Build, is_strict: bool) -> App {
+    let (mut orders, mut parcels) = kinds(build, is_strict);
+    if !is_strict {
+        orders = orders.lenient();
+        parcels = parcels.lenient();
+    }
     app.workflow_with(Flow::named(ORDERS), orders).workflow_with(Flow::named(PARCELS), parcels)
 }
 
@@ -93,7 +91,7 @@ fn kinds(build: Build, is_strict: bool) -> (Kind<Order, Report>, Kind<Parcel, u6
         Execution::new(wf, parcel.order.clone(), Order::default()).parcel(parcel)
     });
     let orders = orders.retry(retry()).retention(RETENTION).step_timeout(SECOND).concurrent_steps(3);
-    (orders.signal::<Tick>(TICK), parcels.retry(retry()).retention(RETENTION))
+    (orders.accepting(Signal::<Tick>::named(TICK)), parcels.retry(retry()).retention(RETENTION))
 }
 
 impl Execution {
@@ -117,7 +115,7 @@ impl Execution {
             return self.wf.restart(&self.order).await;
         }
         while !(self.order.is_closed && self.order.expected.is_empty()) {
-            let tick = self.after_any_cancellation(self.wf.signal(TICK)).await;
+            let tick = self.after_any_cancellation(self.wf.receive(Signal::named(TICK))).await;
             let _only_noted = self.read(tick);
         }
         let last = self.after_any_cancellation(self.attempts("last")).await;
@@ -156,7 +154,7 @@ impl Execution {
         }
         for _ in 0..=random.below(2) {
             let tick = host::select! {
-                tick = self.wf.signal(TICK) => Some(tick),
+                tick = self.wf.receive(Signal::named(TICK)) => Some(tick),
                 slept = self.wf.sleep("patience", delay(random)) => slept.err().map(Err),
             };
             tick.map_or(Ok(()), |tick| self.read(tick))?;
@@ -219,7 +217,11 @@ impl Execution {
         self.wf.step("receipt", |step| self.attempt(step, format!("{name}receipt"))).uncancellable().await?;
         paid?.map_err(|()| "it was refused")?;
         self.wf
-            .send(TICK, &self.wf.get(Flow::<Order, Report>::named(ORDERS)).key(order), &Tick::Number(tick))
+            .send_to(
+                &self.wf.get(Flow::<Order, Report>::named(ORDERS)).key(order),
+                Signal::named(TICK),
+                &Tick::Number(tick),
+            )
             .await?;
         Ok(token)
     }

@@ -48,8 +48,9 @@ fn backups_under_load_restore_into_another_size_with_each_payment_once() {
                         assert_eq!(contents.keys, 8);
                         *messages.lock().unwrap() += contents.messages;
                     }
-                    #[expect(deprecated, reason = "the restored store has no app")]
-                    Ok(open(App::new(), builder).await?.spawn("accounts", Account::new)?)
+                    let accounts = clusterluck::durable::names::Server::named("accounts");
+                    let app = App::new().server_with(accounts, clusterluck::durable::Kind::new(Account::new));
+                    Ok(open(app, builder).await?.get(accounts))
                 }
             };
             async move {

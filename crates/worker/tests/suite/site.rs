@@ -133,6 +133,9 @@ fn simulate(nodes: usize, build: &'static str, app: Arc<dyn Fn() -> App + Send +
                 if is_held {
                     super::versions::create_store_of_version_4();
                 }
+                if BUILD.get() == "from version 4" {
+                    super::versions::restore_frozen();
+                }
                 let starting = app().start(builder.hold_store_version(is_held));
                 async { Ok(starting.await?) }
             });

@@ -69,10 +69,10 @@ where
         Self { settings: Settings::new(function, input, Readers::default().with::<I>()), types: PhantomData }
     }
 
-    /// Like [`accepting`](Self::accepting), for a name as text. Its values are not read back.
-    #[deprecated(since = "0.1.5", note = "use `App::signal` or `accepting` with a `Signal`")]
-    pub fn signal<T: DeserializeOwned>(mut self, name: &str) -> Self {
-        self.settings.signals.insert(name.to_owned(), Check::of::<T>());
+    /// Makes its new runs lenient. It is for tests of the runs that earlier releases have stored.
+    #[doc(hidden)]
+    pub fn lenient(mut self) -> Self {
+        self.settings.is_strict = false;
         self
     }
 
@@ -160,10 +160,10 @@ where
 
     /// Whether the function and its steps run on a tokio runtime of their own, so that a step which blocks cannot stall the node.
     ///
-    /// That is the default for a declared kind. Without it, runs of very short steps are a little faster. A current-thread runtime, as
+    /// That is the default. Without it, runs of very short steps are a little faster. A current-thread runtime, as
     /// in a simulation or with paused time, always runs them itself.
     pub fn isolate(mut self, is_isolated: bool) -> Self {
-        self.settings.is_isolated = Some(is_isolated);
+        self.settings.is_isolated = is_isolated;
         self
     }
 

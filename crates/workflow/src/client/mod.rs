@@ -20,13 +20,10 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use durable::{Caller, Durable, Query, SpawnError, Store};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use durable::{Caller, Durable, Query};
 
 pub use self::request::Command;
 pub use self::run::Run;
-use crate::client::kind::Kind;
 use crate::format::summary::Status;
 use crate::format::wire::KIND_PREFIX;
 use crate::server::{self, Server};
@@ -42,25 +39,6 @@ pub struct Workflows<I, O> {
 }
 
 impl<I, O> Workflows<I, O> {
-    /// Lets this node execute the runs of a kind. Every node that opens the store must spawn the same kinds.
-    ///
-    /// Its runs are *lenient*, as is every run that begins below version 3 of the store. Most divergences only give them a warning.
-    /// Outside a saga, a cancellation fails only the operations that wait, and a parent does not wait for its children.
-    /// The runs of a declared [`Flow`](crate::names::Flow) are *strict*. The guide's page on upgrading compares the two.
-    ///
-    /// # Errors
-    ///
-    /// [`SpawnError`]. A name has at most 55 bytes.
-    #[deprecated(since = "0.1.5", note = "its runs are lenient: use `App::workflow` or `Flow::declare`")]
-    pub fn spawn(store: &Store, name: &str, kind: Kind<I, O>) -> Result<Self, SpawnError>
-    where
-        I: Serialize + DeserializeOwned + 'static,
-        O: Serialize + 'static,
-    {
-        kind.settings.spawn(store, name)?;
-        Ok(Self::new(store, name))
-    }
-
     /// The runs of a kind that the members have declared, from a node or a client. The types are checked for each value.
     ///
     /// This is for a name that is known only at run time. Otherwise use [`Caller::get`] with a [`Flow`](crate::names::Flow).

@@ -9,7 +9,7 @@ impl<I, O> Run<I, O> {
     /// Has the run's operations fail as [cancelled](crate::Failure::is_cancelled) from now on, except undo actions and those that are
     /// [uncancellable](crate::Operation::uncancellable). **A step that was running may have taken effect.**
     ///
-    /// In a [lenient](crate::Workflows::spawn) run only the waiting operations fail, and it can be cancelled again after that.
+    /// In a [lenient](crate::Summary::is_strict) run only the waiting operations fail, and it can be cancelled again after that.
     /// The result is `false` if an earlier cancellation is still in force.
     pub fn cancel(&self) -> Command<bool> {
         self.control(Control::Cancel)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use durable::{Caller, Schedule, Service, SpawnError, Store};
+use durable::{Caller, Schedule, Service, SpawnError};
 use genserver::Resources;
 use netkernel::host::{self, Tasks};
 
@@ -38,7 +38,7 @@ pub(crate) struct Settings {
     pub(super) step_timeout: Duration,
     pub(super) concurrent_steps: usize,
     pub(super) blocking_steps: usize,
-    pub(super) is_isolated: Option<bool>,
+    pub(super) is_isolated: bool,
     pub(super) retention: Duration,
     pub(super) journal_limit: usize,
     pub(super) checks_replay: Option<bool>,
@@ -46,8 +46,7 @@ pub(crate) struct Settings {
     pub(super) early_signals: Duration,
     pub(super) admission: Admission,
     pub(super) schedules: BTreeMap<String, (Schedule, Result<Payload, Error>, Overlap)>,
-    /// It is declared by a constant.
-    is_strict: bool,
+    pub(super) is_strict: bool,
     pub(super) resources: Resources,
 }
 
@@ -65,7 +64,7 @@ impl Settings {
             step_timeout: Duration::from_secs(60),
             concurrent_steps: 10_000,
             blocking_steps: 64,
-            is_isolated: None,
+            is_isolated: true,
             retention: Duration::from_secs(30 * 86_400),
             journal_limit: 50_000,
             checks_replay: None,
@@ -73,29 +72,17 @@ impl Settings {
             early_signals: Duration::from_secs(86_400),
             admission: Admission::default(),
             schedules: BTreeMap::new(),
-            is_strict: false,
+            is_strict: true,
             resources: Resources::default(),
         }
     }
 
-    /// Lets a node execute strict runs under this name.
-    #[expect(deprecated, reason = "the engine decides which of its turns commit")]
-    pub(crate) fn declare(mut self, node: &Service, name: &str) -> Result<(), SpawnError> {
-        self.is_strict = true;
+    /// Lets a node execute runs under this name.
+    pub(crate) fn declare(self, node: &Service, name: &str) -> Result<(), SpawnError> {
         let store = node.caller();
         let definition = Arc::new(self.define(&store, name)?);
         node.stand_in(QUEUE_PREFIX, Retired::kind(store));
         node.declare(&[KIND_PREFIX, name].concat(), server::kind(Arc::clone(&definition)))?;
-        server::start_keeper(&definition);
-        Ok(())
-    }
-
-    /// The same for lenient runs.
-    #[expect(deprecated, reason = "only a deprecated function calls it")]
-    pub(super) fn spawn(self, store: &Store, name: &str) -> Result<(), SpawnError> {
-        let definition = Arc::new(self.define(store, name)?);
-        store.stand_in(QUEUE_PREFIX, Retired::kind(Caller::clone(store)));
-        store.spawn(&[KIND_PREFIX, name].concat(), server::kind(Arc::clone(&definition)))?;
         server::start_keeper(&definition);
         Ok(())
     }
@@ -113,7 +100,7 @@ impl Settings {
             let input = input.map_err(invalid)?;
             schedules.insert(key, (schedule, input, overlap));
         }
-        let is_isolated = self.is_isolated.unwrap_or(self.is_strict) && can_isolate();
+        let is_isolated = self.is_isolated && can_isolate();
         Ok(Definition {
             name: name.to_owned(),
             function: self.function,

@@ -61,15 +61,6 @@ pub(crate) struct Check {
     pub(crate) unknown_field: fn(&Payload, &System) -> Option<String>,
 }
 
-impl Check {
-    pub(crate) fn of<T: DeserializeOwned>() -> Self {
-        Self {
-            fits: |value, system| value.decode_in::<T>(system).map(drop),
-            unknown_field: Payload::field_ignored_by::<T>,
-        }
-    }
-}
-
 /// The functions that need the type of the input.
 pub(crate) struct InputType {
     pub(crate) fits: fn(&Payload, &System) -> Result<(), Error>,

@@ -5,7 +5,6 @@ use std::fmt;
 use bytes::Bytes;
 use durable::Value;
 use genserver::System;
-use netkernel::input::quote::shortened;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use values::cbor::{self, Form};
@@ -152,11 +151,6 @@ impl Payload {
     fn rewritten<T: Serialize + DeserializeOwned>(json: &str, system: &System) -> Option<String> {
         let value: T = Self::of(&Value::parse_exact(json).ok()?).ok()?.decode_in(system).ok()?;
         Some(Self::unlimited(&value, Form::Readable).ok()?.to_string())
-    }
-
-    /// Like [`field_unknown_to`](Self::field_unknown_to) without `Serialize`, so it misses flattened and tagged parts.
-    pub(crate) fn field_ignored_by<T: DeserializeOwned>(&self, system: &System) -> Option<String> {
-        system.scope(|| cbor::decode::<T>(&self.0)).ok()?.1.with_value.as_deref().map(shortened)
     }
 
     pub(crate) fn unit() -> Self {

@@ -144,7 +144,8 @@ pub struct Warning {
 }
 
 impl Summary {
-    /// Whether it follows the [strict rules](crate::Workflows::spawn).
+    /// Whether it is *strict*, as every new run is. An earlier release may have stored a *lenient* one, which the guide's page on
+    /// upgrading describes.
     #[must_use]
     pub fn is_strict(&self) -> bool {
         self.mode == Mode::Strict

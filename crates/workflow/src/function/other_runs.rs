@@ -22,7 +22,7 @@ impl Workflow {
     /// The child is cancelled with this run, and when this operation is dropped. This run then begins no operation, and does not end,
     /// until the child has ended. It is terminated with this run. [`start`](Self::start) is for a run that must go on alone.
     ///
-    /// A [lenient](crate::Workflows::spawn) run, outside a saga, only passes a cancellation on, and does not wait.
+    /// A [lenient](crate::Summary::is_strict) run, outside a saga, only passes a cancellation on, and does not wait.
     ///
     /// ```
     /// # use workflow::{Failure, Workflow, names::Flow};
@@ -84,28 +84,6 @@ impl Workflow {
         self.simple(sending(name.into(), run, input, Receiver::Started), act).await
     }
 
-    /// Like [`send_to`](Self::send_to), but the compiler does not check the name or the type.
-    ///
-    /// # Errors
-    ///
-    /// As for `send_to`.
-    #[deprecated(since = "0.1.5", note = "use `send_to` with a `Signal`")]
-    pub async fn send<I, O, T: Serialize + Sync>(
-        &self,
-        name: impl Into<String>,
-        run: &Run<I, O>,
-        value: &T,
-    ) -> Result<(), Failure> {
-        let name = name.into();
-        let act = |_: &Id| {
-            sent(
-                run.checked_signal(&name, value, self.execution.form)
-                    .map(|(run, signal)| Report::Signal(self.untyped(&run), signal)),
-            )
-        };
-        self.simple(sending(name.clone(), run, value, Receiver::Signalled), act).await
-    }
-
     /// Sends another run a signal, as [`Run::send_from`] does. The operation has the signal's name.
     ///
     /// It never arrives twice. It is lost, with a warning, if that run has ended, or does not start in time.
@@ -123,14 +101,19 @@ impl Workflow {
     /// # Errors
     ///
     /// Its key is malformed, the value is too large, or this run was cancelled.
-    #[expect(deprecated, reason = "this is its successor")]
     pub async fn send_to<I, O, T: Serialize + Sync>(
         &self,
         run: &Run<I, O>,
         signal: Signal<T>,
         value: &T,
     ) -> Result<(), Failure> {
-        self.send(signal.name(), run, value).await
+        let act = |_: &Id| {
+            sent(
+                run.checked_signal(signal.name(), value, self.execution.form)
+                    .map(|(run, signal)| Report::Signal(self.untyped(&run), signal)),
+            )
+        };
+        self.simple(sending(signal.name().to_owned(), run, value, Receiver::Signalled), act).await
     }
 
     fn untyped<S>(&self, run: &DurableAddr<S>) -> RunAddr {

@@ -8,7 +8,7 @@ use workflow::{Failure, Limits, Retry, Status, Workflow};
 
 use super::builds::{Build, Site, on_build};
 use super::flows::*;
-use super::versions::at_version;
+use super::versions::from_version;
 
 const OLD: Queue = Queue::named("old");
 const NEW: Queue = Queue::named("new");
@@ -139,18 +139,21 @@ fn a_paused_run_that_is_cancelled_compensates_within_the_limit() {
 #[tier::slow]
 #[test]
 fn a_paused_run_keeps_its_permit_until_the_store_has_version_4() {
-    let ran = Ran::default();
-    at_version(3, jobs(&ran), move |site| {
-        let ran = ran.cleared();
-        async move {
+    from_version(
+        (3, "paused-with-permit"),
+        jobs,
+        async move |site, _| {
             site.begin("paused", PAUSES).await;
             site.begin("other", WORKS).await;
             assert_eq!(site.after(20, "other").await.status, Status::Waiting);
+            Ok(())
+        },
+        async move |site, ran| {
             site.raise_version(jobs(&ran)).await;
             assert_eq!(site.after(620, "other").await.status, Status::Completed);
             Ok(())
-        }
-    });
+        },
+    );
 }
 
 #[tier::slow]

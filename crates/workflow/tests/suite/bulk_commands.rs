@@ -7,10 +7,11 @@ use genserver::{Cx, GenServer, HandleCall, Outcome as Turn, ReplyTo, Request, Wi
 use netkernel::host;
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Action, Error, Failure, Filter, Resume, Status, Tally, Workflow};
 
 use super::flows::*;
-use super::versions::at_version;
+use super::versions::{at_version, from_version};
 
 const RUNS: u64 = 12;
 
@@ -153,18 +154,21 @@ fn a_last_page_that_is_sent_again_changes_nothing() {
 
 #[test]
 fn an_interrupted_command_is_continued_after_the_version_has_risen() {
-    let ran = Ran::default();
-    at_version(3, declared(&ran, order, defaults), move |site| {
-        let ran = ran.cleared();
-        async move {
+    from_version(
+        (3, "interrupted-command"),
+        |ran| declared(ran, order, defaults),
+        async move |site, _| {
             site.with(async |store| execute_all(&store, 0).await).await;
             site.with(async |store| interrupt(&store, recent(), &rewind()).await).await?;
+            Ok(())
+        },
+        async move |site, ran| {
             site.raise_version(declared(&ran, order, defaults)).await;
             site.with(async |store| apply(&store, recent(), &rewind()).await).await?;
             assert_each_ran(&ran, 2);
             Ok(())
-        }
-    });
+        },
+    );
 }
 
 #[test]
@@ -228,13 +232,13 @@ fn a_lenient_run_that_gets_its_label_again_is_cancelled_once() {
     async fn stubborn(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         for _ in 0..3 {
             wf.set_label("approval");
-            wf.signal::<()>("never").await.ok();
+            wf.receive(Signal::<()>::named("never")).await.ok();
             wf.set_label("refund");
             ran.step(&wf, wf.key()).await?;
         }
         Ok(String::new())
     }
-    with_flows(stubborn, defaults, async |store, ran| {
+    with_flows(stubborn, Flow::lenient, async |store, ran| {
         for nth in 0..RUNS {
             run(&store, &format!("a/{nth}")).start(&0).await?;
         }

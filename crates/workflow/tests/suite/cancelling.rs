@@ -3,6 +3,7 @@
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Operation, Retry, Status, Workflow};
 
 use super::builds::on_build;
@@ -44,7 +45,7 @@ async fn parent(wf: Workflow, Outside { ran, flows, .. }: Outside, case: u64) ->
     let trip =
         async { tokio::try_join!(wf.child("flight", &flows, &FLIGHT), wf.child("hotel", &flows, &HOTEL)) };
     let done = match case {
-        0 => wf.child("pay", &flows, &CHARGE).await.and(wf.signal::<()>("shipped").await),
+        0 => wf.child("pay", &flows, &CHARGE).await.and(wf.receive(Signal::<()>::named("shipped")).await),
         1 => wf.timeout("deadline", SECOND, wf.child("pay", &flows, &CHARGE)).await.map(drop),
         2 => return trip.await.map(|(flight, _)| flight),
         3 => {
@@ -98,7 +99,7 @@ fn children_are_terminated_with_their_parent() {
 
 #[test]
 fn the_child_of_a_lenient_run_goes_on_when_it_is_dropped() {
-    on_flows(1, parent, defaults, async |site, ran| {
+    on_flows(1, parent, Flow::lenient, async |site, ran| {
         site.begin("a", 2).await;
         assert_eq!(site.after(5, "a").await.status, Status::Failed);
         site.world.run_for(60 * SECOND).await;
@@ -152,7 +153,7 @@ fn a_loop_that_ignores_its_cancellation_for_ever_pauses() {
 
 #[test]
 fn a_lenient_run_can_be_cancelled_again() {
-    on_flows(1, mailing, defaults, async |site, _| {
+    on_flows(1, mailing, Flow::lenient, async |site, _| {
         site.begin("a", 0).await;
         for _ in 0..2 {
             site.world.run_for(3 * SECOND).await;
@@ -175,7 +176,7 @@ async fn saga(wf: Workflow, Outside { ran, flows, .. }: Outside, case: u64) -> O
             0 => {
                 saga.undo(async { wf.sleep("grace", SECOND).await.and(act(wf, ran, "refund", 0).await) });
                 wf.child("pay", &flows, &CHARGE).await?;
-                wf.signal("shipped").await
+                wf.receive(Signal::named("shipped")).await
             }
             1 => tokio::try_join!(wf.child("flight", &flows, &FLIGHT), wf.child("hotel", &flows, &HOTEL))
                 .map(drop),
@@ -183,7 +184,7 @@ async fn saga(wf: Workflow, Outside { ran, flows, .. }: Outside, case: u64) -> O
                 let each = ["ada", "bob"].map(|name| {
                     wf.scope(name, async move {
                         saga.undo(act(wf, ran, "refund", 0));
-                        wf.signal::<()>(name).await.ok();
+                        wf.receive(Signal::<()>::named(name.to_owned().leak())).await.ok();
                     })
                 });
                 join_all(each).await;
@@ -214,7 +215,7 @@ fn a_saga_undoes_its_work_in_reverse_after_its_children_whenever_the_node_crashe
         let ran = Ran::default();
         // A saga is strict in any run.
         let program = if crash_ms % 4_000 == 2_500 {
-            build(&ran, saga, defaults)
+            declared(&ran, saga, Flow::lenient)
         } else {
             declared(&ran, saga, defaults)
         };

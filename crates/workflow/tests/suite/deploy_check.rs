@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use durable::Store;
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Impact, Kind, Workflow, Workflows};
 
 use super::builds::{Site, through_a_backup};
@@ -27,9 +28,9 @@ async fn order(wf: Workflow, ran: Ran, change: u64, is_new: bool) -> Outcome {
         _ => drop(ran.step(&wf, "charge").input("ada").await?),
     }
     match change {
-        9 => drop(tokio::time::timeout(SECOND, wf.signal::<()>("shipped")).await),
+        9 => drop(tokio::time::timeout(SECOND, wf.receive(Signal::<()>::named("shipped"))).await),
         10 => {}
-        _ => wf.timeout("deadline", 9_999 * SECOND, wf.signal("shipped")).await?,
+        _ => wf.timeout("deadline", 9_999 * SECOND, wf.receive(Signal::named("shipped"))).await?,
     }
     Ok(String::new())
 }
@@ -40,7 +41,7 @@ async fn start_all(site: &Site) {
             run(&store, &format!("{change:02}")).start(&change).await.unwrap();
         }
         run(&store, "done").start(&1).await.unwrap();
-        run(&store, "done").signal("shipped", &()).await.unwrap();
+        run(&store, "done").send(Signal::named("shipped"), &()).await.unwrap();
         pass(1).await;
     })
     .await;
@@ -97,7 +98,7 @@ fn the_check_lists_the_same_runs_of_a_backup() {
         Ok(())
     };
     let inert = Arc::new(|app: &super::builds::App| {
-        Ok(Workflows::<u64, String>::spawn_inert(app, "flows").map(drop)?)
+        Ok(Workflows::<u64, String>::spawn_inert(&app.member, "flows").map(drop)?)
     });
     through_a_backup((old, inert), 1, fill, async |site| {
         // All deadlines have passed, and none may fire.

@@ -7,6 +7,7 @@ use durable::Store;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Error, Failure, Kind, Progress, Status, Workflow, Workflows};
 
 use super::builds::{Build, on_build};
@@ -17,7 +18,7 @@ fn runs_survive_a_deploy_that_adds_removes_and_reorders_steps_and_its_rollback()
     async fn steps(wf: Workflow, ran: Ran, names: &[&str]) -> Outcome {
         for name in names {
             match name.strip_prefix("await ") {
-                Some(signal) => wf.signal(signal).await?,
+                Some(signal) => wf.receive(Signal::named(signal.to_owned().leak())).await?,
                 None => ran.step(&wf, name).await.map(drop)?,
             }
         }
@@ -31,7 +32,9 @@ fn runs_survive_a_deploy_that_adds_removes_and_reorders_steps_and_its_rollback()
         let new =
             |wf, Outside { ran, .. }, _| steps(wf, ran, &["new", "c", "a", "await one", "d", "await two"]);
         site.with(async |store| run(&store, "a").start(&0).await).await?;
-        for (build, signal) in [(build(&ran, new, defaults), "one"), (build(&ran, old, defaults), "two")] {
+        for (build, signal) in
+            [(declared(&ran, new, defaults), "one"), (declared(&ran, old, defaults), "two")]
+        {
             site.world.run_for(SECOND).await;
             site.switch_to(build).await;
             site.with(async move |store| run(&store, "a").signal(signal, &()).await).await?;
@@ -51,36 +54,39 @@ fn a_cancelled_run_compensates_also_if_a_deploy_adds_or_removes_steps() {
         ran.step(&wf, "pay").await?;
         let shipped = match (is_new, wf.key()) {
             (true, "early") => ran.step(&wf, "ship").await,
-            _ => wf.signal("shipped").await,
+            _ => wf.receive(Signal::named("shipped")).await,
         };
         if shipped.is_err() {
-            wf.sleep("grace", 10 * SECOND).await?;
-            ran.step(&wf, "refund").await?;
+            wf.uncancellable(wf.sleep("grace", 10 * SECOND)).await?;
+            ran.step(&wf, "refund").uncancellable().await?;
         }
         shipped
     }
-    on_flows(
-        1,
-        |wf, Outside { ran, .. }, _| saga(wf, ran, false),
-        defaults,
-        async |site, ran| {
-            for key in ["early", "late"] {
-                site.with(async move |store| run(&store, key).start(&0).await).await?;
-            }
-            site.world.run_for(SECOND).await;
-            site.with(async |store| run(&store, "early").cancel().await).await?;
-            site.world.run_for(SECOND).await;
-            site.switch_to(build(&ran, |wf, Outside { ran, .. }, _| saga(wf, ran, true), defaults)).await;
-            site.with(async |store| run(&store, "late").cancel().await).await?;
-            site.world.run_for(20 * SECOND).await;
-            assert_eq!(
-                site.with(async |store| listed(&store, Status::Cancelled).await).await,
-                ["early", "late"]
-            );
-            assert_eq!(ran.all(), ["pay", "pay", "audit", "audit", "refund", "refund"]);
-            Ok(())
-        },
-    );
+    for settings in [defaults, Flow::lenient] {
+        on_flows(
+            1,
+            |wf, Outside { ran, .. }, _| saga(wf, ran, false),
+            settings,
+            async |site, ran| {
+                for key in ["early", "late"] {
+                    site.with(async move |store| run(&store, key).start(&0).await).await?;
+                }
+                site.world.run_for(SECOND).await;
+                site.with(async |store| run(&store, "early").cancel().await).await?;
+                site.world.run_for(SECOND).await;
+                site.switch_to(declared(&ran, |wf, Outside { ran, .. }, _| saga(wf, ran, true), defaults))
+                    .await;
+                site.with(async |store| run(&store, "late").cancel().await).await?;
+                site.world.run_for(20 * SECOND).await;
+                assert_eq!(
+                    site.with(async |store| listed(&store, Status::Cancelled).await).await,
+                    ["early", "late"]
+                );
+                assert_eq!(ran.all(), ["pay", "pay", "audit", "audit", "refund", "refund"]);
+                Ok(())
+            },
+        );
+    }
 }
 
 #[test]
@@ -94,25 +100,27 @@ fn a_cancellation_passes_by_all_the_steps_that_a_deploy_has_added_before_a_recor
             ran.step(&wf, "third").await?;
         }
         ran.step(&wf, "pay").await?;
-        let shipped = wf.signal("shipped").await;
-        ran.step(&wf, "refund").await?;
+        let shipped = wf.receive(Signal::named("shipped")).await;
+        ran.step(&wf, "refund").uncancellable().await?;
         shipped
     }
     let old = |wf, Outside { ran, .. }, _| saga(wf, ran, false);
-    on_flows(1, old, defaults, async |site, ran| {
-        site.with(async |store| run(&store, "a").start(&0).await).await?;
-        site.world.run_for(SECOND).await;
-        site.switch_to(build(&ran, |wf, Outside { ran, .. }, _| saga(wf, ran, true), defaults)).await;
-        site.with(async |store| run(&store, "a").cancel().await).await?;
-        site.world.run_for(5 * SECOND).await;
-        assert_eq!(site.with(async |store| listed(&store, Status::Cancelled).await).await, ["a"]);
-        assert_eq!(ran.all(), ["pay", "first", "flaky", "flaky", "third", "refund"]);
-        Ok(())
-    });
+    for settings in [defaults, Flow::lenient] {
+        on_flows(1, old, settings, async |site, ran| {
+            site.with(async |store| run(&store, "a").start(&0).await).await?;
+            site.world.run_for(SECOND).await;
+            site.switch_to(declared(&ran, |wf, Outside { ran, .. }, _| saga(wf, ran, true), defaults)).await;
+            site.with(async |store| run(&store, "a").cancel().await).await?;
+            site.world.run_for(5 * SECOND).await;
+            assert_eq!(site.with(async |store| listed(&store, Status::Cancelled).await).await, ["a"]);
+            assert_eq!(ran.all(), ["pay", "first", "flaky", "flaky", "third", "refund"]);
+            Ok(())
+        });
+    }
 }
 
 #[test]
-fn after_a_deploy_has_removed_the_last_recorded_step_a_wait_makes_steps_cancellable_again() {
+fn after_a_deploy_has_removed_the_last_step_of_a_lenient_run_a_wait_makes_steps_cancellable_again() {
     async fn order(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
         if is_new {
             wf.sleep("breath", SECOND).await?;
@@ -122,14 +130,15 @@ fn after_a_deploy_has_removed_the_last_recorded_step_a_wait_makes_steps_cancella
         wf.step("charge", async |_| Err("down".into())).await
     }
     let old = |wf, Outside { ran, .. }, _| order(wf, ran, false);
-    on_flows(1, old, defaults, async |site, ran| {
+    on_flows(1, old, Flow::lenient, async |site, ran| {
         site.with(async |store| run(&store, "a").start(&0).await).await?;
         site.world.run_for(SECOND).await;
-        site.switch_to(build(&ran, |wf, Outside { ran, .. }, _| order(wf, ran, true), defaults)).await;
+        site.switch_to(declared(&ran, |wf, Outside { ran, .. }, _| order(wf, ran, true), defaults)).await;
         site.world.run_for(10 * SECOND).await;
         site.with(async |store| run(&store, "a").cancel().await).await?;
         site.world.run_for(SECOND).await;
-        assert_eq!(site.with(async |store| listed(&store, Status::Cancelled).await).await, ["a"]);
+        let summary = site.after(0, "a").await;
+        assert_eq!(summary.status, Status::Cancelled, "{summary:?}");
         Ok(())
     });
 }
@@ -137,10 +146,12 @@ fn after_a_deploy_has_removed_the_last_recorded_step_a_wait_makes_steps_cancella
 /// A loop that restarts at each signal.
 fn endless<I: Serialize + DeserializeOwned + Send + Sync + 'static>() -> Build {
     async fn round<I: Serialize + Sync>(wf: Workflow, input: I) -> Result<(), Failure> {
-        wf.signal::<()>("next").await?;
+        wf.receive(Signal::<()>::named("next")).await?;
         wf.restart(&input).await
     }
-    Arc::new(|store| Ok(Workflows::spawn(store, "flows", Kind::new(round::<I>)).map(drop)?))
+    Arc::new(|app| {
+        Ok(workflow::names::Flow::named("flows").declare(&app.member, Kind::new(round::<I>)).map(drop)?)
+    })
 }
 
 async fn start<I: Serialize + DeserializeOwned>(store: Store, input: I) -> Result<bool, Error> {
@@ -161,7 +172,7 @@ fn a_start_is_safe_to_repeat_after_a_restart_and_a_deploy_that_adds_a_field_to_t
     }
     on_build(1, endless::<Old>(), async |site| {
         assert!(site.with(|store| start(store, Old { size: 1 })).await?);
-        site.with(async |store| run(&store, "a").signal("next", &()).await).await?;
+        site.with(async |store| run(&store, "a").send(Signal::named("next"), &()).await).await?;
         site.world.run_for(SECOND).await;
         site.switch_to(endless::<New>()).await;
         assert_eq!(site.with(async |store| run(&store, "a").describe().await).await?.restarts, 1);
@@ -231,7 +242,7 @@ fn sleeps_that_began_while_the_clock_was_a_year_ahead_end_in_time() {
 fn a_cancellation_reaches_a_running_child_also_if_a_deploy_adds_a_step_before_it() {
     async fn family(wf: Workflow, Outside { ran, flows, .. }: Outside, depth: u64, is_new: bool) -> Outcome {
         if depth == 0 {
-            return wf.signal("never").await;
+            return wf.receive(Signal::named("never")).await;
         }
         if is_new {
             ran.step(&wf, "audit").await?;
@@ -242,7 +253,7 @@ fn a_cancellation_reaches_a_running_child_also_if_a_deploy_adds_a_step_before_it
     on_flows(1, old, defaults, async |site, ran| {
         site.with(async |store| run(&store, "parent").start(&1).await).await?;
         site.world.run_for(SECOND).await;
-        site.switch_to(build(&ran, |wf, outside, depth| family(wf, outside, depth, true), defaults)).await;
+        site.switch_to(declared(&ran, |wf, outside, depth| family(wf, outside, depth, true), defaults)).await;
         site.with(async |store| run(&store, "parent").cancel().await).await?;
         site.world.run_for(SECOND).await;
         assert_eq!(site.with(async |store| listed(&store, Status::Cancelled).await).await.len(), 2);
@@ -251,7 +262,8 @@ fn a_cancellation_reaches_a_running_child_also_if_a_deploy_adds_a_step_before_it
 }
 
 #[test]
-fn retry_wakes_a_run_whose_wait_a_deploy_has_removed_and_it_gets_the_end_of_a_child_that_it_had_dropped() {
+fn retry_wakes_a_lenient_run_whose_wait_a_deploy_has_removed_and_it_gets_the_end_of_a_child_that_it_had_dropped()
+ {
     async fn race(wf: Workflow, Outside { flows, .. }: Outside, is_child: bool, is_new: bool) -> Outcome {
         if is_child {
             return wf.sleep("nap", 2 * SECOND).await.map(|()| "child".to_owned());
@@ -261,19 +273,23 @@ fn retry_wakes_a_run_whose_wait_a_deploy_has_removed_and_it_gets_the_end_of_a_ch
                 _ = wf.child("child", &flows, &1) => unreachable!(),
                 _ = wf.sleep("patience", SECOND) => {}
             }
-            wf.signal::<()>("approval").await?;
+            wf.receive(Signal::<()>::named("approval")).await?;
         }
         wf.child("child", &flows, &1).await
     }
     on_flows(
         1,
         |wf, outside, input| race(wf, outside, input == 1, false),
-        defaults,
+        Flow::lenient,
         async |site, ran| {
             site.with(async |store| run(&store, "a").start(&0).await).await?;
             site.world.run_for(5 * SECOND).await;
-            site.switch_to(build(&ran, |wf, outside, input| race(wf, outside, input == 1, true), defaults))
-                .await;
+            site.switch_to(declared(
+                &ran,
+                |wf, outside, input| race(wf, outside, input == 1, true),
+                defaults,
+            ))
+            .await;
             assert!(site.with(async |store| run(&store, "a").retry().await).await?, "it was replayed");
             let result =
                 site.with(async |store| tokio::time::timeout(SECOND, run(&store, "a").result()).await);
@@ -302,7 +318,7 @@ fn a_step_marks_its_restart_also_if_a_deploy_adds_a_wait_before_it() {
         async |site, ran| {
             site.with(async |store| run(&store, "a").start(&0).await).await?;
             site.world.run_for(SECOND).await;
-            site.switch_to(build(&ran, |wf, _, _| talk(wf, true), defaults)).await;
+            site.switch_to(declared(&ran, |wf, _, _| talk(wf, true), defaults)).await;
             site.with(async |store| {
                 let (mut follower, name) = (run(&store, "a").follow::<bool>(0), || "talk".to_owned());
                 for progress in [

@@ -8,6 +8,7 @@ use futures_util::{StreamExt, stream};
 use netkernel::host;
 use sim::SECOND;
 use tokio::sync::Semaphore;
+use workflow::names::Signal;
 use workflow::{Retry, Status, Workflow};
 
 use super::builds::{Site, shards};
@@ -70,30 +71,35 @@ fn a_lenient_run_pauses_for_another_key_and_is_only_warned_of_a_missed_step() {
             0 => drop(wf.call("pay", counters.key(person).add(1)).await?),
             _ => drop(ran.step(&wf, person).await?),
         }
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
-    on_flows(1, flip, unchecked, async |site, ran| {
-        site.begin("call", 0).await;
-        site.begin("step", 1).await;
-        site.world.run_for(SECOND).await;
-        ran.note("flipped");
-        site.signal("call", "go").await;
-        site.signal("step", "go").await;
-        assert_paused(&site.after(1, "call").await, "was for add counters/ada");
-        let summary = site.after(0, "step").await;
-        assert_warned(&summary, "has not reached `ada`");
-        assert!(summary.status == Status::Completed && !summary.is_strict());
-        let warned = site.with(async |store| flows(&store).warnings().take(9).await).await?;
-        assert!(warned.iter().map(|(_, key)| key).eq(["step"]), "{warned:?}");
-        Ok(())
-    });
+    on_flows(
+        1,
+        flip,
+        |kind| unchecked(kind).lenient(),
+        async |site, ran| {
+            site.begin("call", 0).await;
+            site.begin("step", 1).await;
+            site.world.run_for(SECOND).await;
+            ran.note("flipped");
+            site.signal("call", "go").await;
+            site.signal("step", "go").await;
+            assert_paused(&site.after(1, "call").await, "was for add counters/ada");
+            let summary = site.after(0, "step").await;
+            assert_warned(&summary, "has not reached `ada`");
+            assert!(summary.status == Status::Completed && !summary.is_strict());
+            let warned = site.with(async |store| flows(&store).warnings().take(9).await).await?;
+            assert!(warned.iter().map(|(_, key)| key).eq(["step"]), "{warned:?}");
+            Ok(())
+        },
+    );
 }
 
 #[test]
 fn a_divergence_outlasts_a_deploy_until_an_operator_accepts_it() {
     async fn decide(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         ran.step(&wf, if ran.all().contains(&"flipped".to_owned()) { "ship" } else { "refund" }).await?;
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
     on_strict(decide, unchecked, async |site, ran| {
         site.begin("a", 0).await;
@@ -118,7 +124,7 @@ fn a_divergence_outlasts_a_deploy_until_an_operator_accepts_it() {
 fn a_replay_that_skips_a_wait_pauses_before_it_pays() {
     async fn approve(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         if ran.all().is_empty() {
-            wf.signal::<()>("rejected").await?;
+            wf.receive(Signal::<()>::named("rejected")).await?;
             return Ok(String::new());
         }
         ran.step(&wf, "pay").await
@@ -188,7 +194,9 @@ fn a_repeated_step_without_an_input_is_reported_after_a_hash_map_was_read() {
 /// Refunds if no approval comes for a second. `buffered` is ready at once when it has queued a result.
 async fn approvals(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
     let wf = &wf;
-    let mut approvals = stream::iter(0..4).map(|nth| wf.signal::<()>(format!("approval {nth}"))).buffered(4);
+    let mut approvals = stream::iter(0..4)
+        .map(|nth| wf.receive(Signal::<()>::named(format!("approval {nth}").leak())))
+        .buffered(4);
     let action = loop {
         let next = host::select! {
             next = approvals.next() => Some(next),
@@ -202,7 +210,7 @@ async fn approvals(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcom
     };
     drop(approvals);
     ran.step(wf, action).await?;
-    wf.signal("closed").await.map(|()| String::new())
+    wf.receive(Signal::named("closed")).await.map(|()| String::new())
 }
 
 async fn approve_late(site: Site, ran: Ran) -> sim::Result {
@@ -346,7 +354,7 @@ fn a_step_that_is_always_ready_yields_its_thread() {
 }
 
 async fn impatient(wf: Workflow, _: Outside, case: u64) -> Outcome {
-    let paid = wf.signal::<()>("paid");
+    let paid = wf.receive(Signal::<()>::named("paid"));
     let is_late = match case {
         2 => paid.await.is_err(),
         0 => tokio::time::timeout(SECOND, paid).await.is_err(),
@@ -369,7 +377,7 @@ fn a_timeout_of_tokio_pauses_its_run_and_that_of_the_workflow_fires() {
 
 #[test]
 fn a_timeout_of_tokio_is_reported_in_a_lenient_run() {
-    on_flows(1, impatient, defaults, async |site, _| {
+    on_flows(1, impatient, Flow::lenient, async |site, _| {
         site.begin("a", 0).await;
         let summary = site.after(1, "a").await;
         assert_warned(&summary, "use `wf.timeout`");
@@ -408,7 +416,7 @@ fn a_call_that_can_never_be_valid_fails_at_once() {
 fn below_version_3_a_run_is_lenient_and_stays_so() {
     async fn wait(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         ran.step(&wf, "pay").input("ada").await?;
-        wf.timeout("deadline", 60 * SECOND, wf.signal("go")).await.map(|()| String::new())
+        wf.timeout("deadline", 60 * SECOND, wf.receive(Signal::named("go"))).await.map(|()| String::new())
     }
     super::one_seed::in_a_world(|world| async move {
         let ran = Ran::default();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use durable::Value;
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Error, Retry, Status, Workflow, Workflows};
 
 use super::builds::{Site, empty_backup, shards, through_a_backup};
@@ -12,18 +13,18 @@ use super::one_seed::in_a_world;
 
 async fn waiting(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
     ran.step(&wf, "first").await?;
-    wf.signal("go").await
+    wf.receive(Signal::named("go")).await
 }
 
 #[test]
 fn bad_requests_get_typed_errors_and_change_nothing() {
     with_flows(
         waiting,
-        |kind| kind.signal::<String>("go").signal::<String>("other"),
+        |kind| kind.accepting(Signal::<String>::named("go")).accepting(Signal::<String>::named("other")),
         async |store, _| {
             let (run, large) = (run(&store, "a"), "x".repeat(200 << 10));
             assert_eq!(
-                (run.signal("go", "x").await, run.cancel().await),
+                (run.send(Signal::named("go"), &"x").await, run.cancel().await),
                 (Err(Error::NotFound), Err(Error::NotFound))
             );
             assert_eq!(run.result().await, Err(Error::NotFound));
@@ -35,18 +36,23 @@ fn bad_requests_get_typed_errors_and_change_nothing() {
                 (Err(Error::InputDiffers), Err(Error::InputDiffers))
             );
 
-            for signal in [run.signal("og", "x"), run.signal("go", &7), run.signal("", "x")] {
+            for signal in
+                [run.send(Signal::named("og"), &"x"), run.send(Signal::named("go"), &7), run.signal("", "x")]
+            {
                 assert!(matches!(signal.await, Err(Error::Invalid { .. })));
             }
-            assert!(matches!(run.signal("go", &large.repeat(2)).await, Err(Error::TooLarge { .. })));
-            let too_large = run.signal("other", &vec![u8::MAX; 140_000]).await.unwrap_err();
+            assert!(matches!(
+                run.send(Signal::named("go"), &large.repeat(2)).await,
+                Err(Error::TooLarge { .. })
+            ));
+            let too_large = run.send(Signal::named("other"), &vec![u8::MAX; 140_000]).await.unwrap_err();
             assert!(too_large.to_string().contains("`Bytes`"), "{too_large}");
             for expected in [Ok(()), Ok(()), Err(Error::Backlog)] {
-                assert_eq!(run.signal("other", &large).await, expected);
+                assert_eq!(run.send(Signal::named("other"), &large).await, expected);
             }
-            run.signal("go", "done").await?;
+            run.send(Signal::named("go"), &"done").await?;
             assert_eq!(untyped.result().await?.to_string(), "\"done\"");
-            assert_eq!(run.signal("go", "x").await, Err(Error::Ended(Status::Completed)));
+            assert_eq!(run.send(Signal::named("go"), &"x").await, Err(Error::Ended(Status::Completed)));
             let mistyped = Workflows::<u64, u64>::new(&store, "flows").key("a").result().await;
             assert!(matches!(mistyped, Err(Error::Unreadable { .. })));
             let misspelt = Workflows::<u64, u64>::new(&store, "flws").key("a").start(&1).await;
@@ -73,7 +79,7 @@ fn bad_code_pauses_its_run_with_a_finding_and_a_deploy_resumes_it() {
         match case {
             // Past the panic hook, which would fail the simulation.
             0 => wf.step("panic", |_| async { std::panic::resume_unwind(Box::new("on purpose")) }).await,
-            1 => tokio::join!(wf.signal("twice"), wf.sleep("twice", SECOND)).0,
+            1 => tokio::join!(wf.receive(Signal::named("twice")), wf.sleep("twice", SECOND)).0,
             2 => wf
                 .step("unreadable", |_| async { Ok(std::time::UNIX_EPOCH - SECOND) })
                 .await
@@ -82,7 +88,7 @@ fn bad_code_pauses_its_run_with_a_finding_and_a_deploy_resumes_it() {
             4 => loop {
                 wf.random("endless").await;
             },
-            5 => wf.step("outer", |_| wf.signal("inner")).await,
+            5 => wf.step("outer", |_| wf.receive(Signal::named("inner"))).await,
             6 => std::future::pending().await,
             7 => Ok("x".repeat(1 << 20)),
             _ => Ok("fine".to_owned()),
@@ -111,7 +117,7 @@ fn bad_code_pauses_its_run_with_a_finding_and_a_deploy_resumes_it() {
         assert!(problems.contains(REASONS[0]), "{problems}");
 
         let fixed = async |wf: Workflow, Outside { ran, .. }, _| ran.step(&wf, "first").await;
-        site.switch_to(build(&ran, fixed, defaults)).await;
+        site.switch_to(declared(&ran, fixed, defaults)).await;
         site.world.run_for(SECOND).await;
         assert_eq!(site.with(async |store| listed(&store, Status::Completed).await).await.len(), 9);
         assert_eq!((ran.all().len(), site.problems().await), (9, String::new()));
@@ -126,8 +132,8 @@ fn a_changed_type_or_a_missing_kind_holds_a_run_until_the_rollback() {
         site.world.run_for(SECOND).await;
         let changed =
             async |wf: Workflow, _, _| Ok(wf.step("first", |_| async { Ok(7_u8) }).await?.to_string());
-        site.switch_to(build(&ran, changed, defaults)).await;
-        site.with(async |store| run(&store, "a").signal("go", "kept").await).await?;
+        site.switch_to(declared(&ran, changed, defaults)).await;
+        site.with(async |store| run(&store, "a").send(Signal::named("go"), &"kept").await).await?;
         site.world.run_for(SECOND).await;
         let problems = site.problems().await;
         assert!(problems.contains("`first` is no `u8`"), "{problems}");
@@ -142,7 +148,7 @@ fn a_changed_type_or_a_missing_kind_holds_a_run_until_the_rollback() {
         site.world.run_for(20 * SECOND).await;
         assert!(site.problems().await.contains("flows"));
 
-        site.switch_to(build(&ran, waiting, defaults)).await;
+        site.switch_to(declared(&ran, waiting, defaults)).await;
         assert_eq!(site.with(async |store| run(&store, "a").result().await).await?, "kept");
         Ok(())
     });
@@ -160,7 +166,7 @@ fn at_version_3_a_run_whose_process_keeps_ending_is_delayed_and_reported() {
     }
     in_a_world(async |world| {
         let ran = Ran::default();
-        let program = (build(&ran, deadly, defaults), shards(2).hold_version(true));
+        let program = (declared(&ran, deadly, defaults), shards(2).hold_version(true));
         let site = Site::start(&world, 1, program, Some(empty_backup(3).into())).await?;
         site.with(async |store| run(&store, "a").start(&0).await).await?;
         for attempts in 1..=6 {
@@ -187,7 +193,7 @@ fn a_restored_backup_continues_a_step_that_was_running() {
         };
         wf.step("slow", work).await
     };
-    let build = build(&Ran::default(), slow, defaults);
+    let build = declared(&Ran::default(), slow, defaults);
     let fill = async |site: Arc<Site>| {
         site.with(async |store| run(&store, "a").start(&0).await).await?;
         site.world.run_for(SECOND).await;

@@ -7,6 +7,7 @@ use durable::{Durable, DurableAddr, Store};
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Kind, Operation, Run, Status, Summary, Workflow, Workflows};
 
 use super::builds::{App, Build, Site, on_build};
@@ -106,30 +107,17 @@ impl Counter {
 
     pub(super) async fn notify(&mut self, key: String, name: String, cx: &mut Cx<Self>) {
         let run = cx.resource::<Workflows<u64, String>>().unwrap().key(key);
-        run.signal_from(cx, &name, "from a turn").unwrap();
+        run.send_from(cx, Signal::named(name.leak()), &"from a turn").unwrap();
     }
 
     pub(super) async fn launch(&mut self, key: String, cx: &mut Cx<Self>) {
         let run = cx.resource::<Workflows<u64, String>>().unwrap().key(key);
         run.start_from(cx, &self.0).unwrap();
-        run.signal_from(cx, "go", "from a turn").unwrap();
+        run.send_from(cx, Signal::named("go"), &"from a turn").unwrap();
     }
 }
 
-/// A program whose runs are lenient.
-pub(super) fn build<F>(
-    ran: &Ran,
-    function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
-    settings: fn(Flow) -> Flow,
-) -> Build
-where
-    F: Future<Output = Outcome> + Send + 'static,
-{
-    let ran = ran.clone();
-    Arc::new(move |app| Ok(Workflows::spawn(app, "flows", settings(kind(app, &ran, function)?)).map(drop)?))
-}
-
-/// A program whose runs are strict.
+/// A program with the kind `flows`.
 pub(super) fn declared<F>(
     ran: &Ran,
     function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
@@ -145,7 +133,7 @@ where
     })
 }
 
-/// It also spawns the counters.
+/// It also declares the counters.
 fn kind<F>(
     store: &App,
     ran: &Ran,
@@ -156,11 +144,11 @@ where
 {
     let counter = durable::Kind::new(|_| Counter::default()).resource(flows(store));
     let outside =
-        Outside { flows: flows(store), counters: store.spawn("counters", counter)?, ran: ran.clone() };
+        Outside { flows: flows(store), counters: store.serve("counters", counter)?, ran: ran.clone() };
     Ok(Kind::new(move |wf, input| function(wf, outside.clone(), input)))
 }
 
-/// Runs a test on one node, whose runs are strict.
+/// Runs a test on one node.
 pub(super) fn on_strict<F, T>(
     function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
     settings: fn(Flow) -> Flow,
@@ -169,8 +157,7 @@ pub(super) fn on_strict<F, T>(
     F: Future<Output = Outcome> + Send + 'static,
     T: Future<Output = sim::Result> + Send + 'static,
 {
-    let ran = Ran::default();
-    on_build(1, declared(&ran, function, settings), move |site| test(site, ran.cleared()));
+    on_flows(1, function, settings, test);
 }
 
 /// Runs a test with the cluster of `count` nodes.
@@ -184,7 +171,7 @@ pub(super) fn on_flows<F, T>(
     T: Future<Output = sim::Result> + Send + 'static,
 {
     let ran = Ran::default();
-    on_build(count, build(&ran, function, settings), move |site| test(site, ran.cleared()));
+    on_build(count, declared(&ran, function, settings), move |site| test(site, ran.cleared()));
 }
 
 /// Runs a test on the only node.
@@ -197,7 +184,7 @@ pub(super) fn with_flows<F, T>(
     T: Future<Output = sim::Result> + Send + 'static,
 {
     let ran = Ran::default();
-    on_build(1, build(&ran, function, settings), move |site| {
+    on_build(1, declared(&ran, function, settings), move |site| {
         let ran = ran.cleared();
         async move { site.with(move |store| test(store, ran)).await }
     });

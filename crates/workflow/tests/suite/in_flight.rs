@@ -1,6 +1,7 @@
 //! A step of a saga is stored before its first attempt, so a deploy cannot hide it.
 
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Operation, Status, Workflow};
 
 use super::flows::*;
@@ -70,7 +71,7 @@ fn only_a_step_of_a_saga_is_stored_and_only_at_version_4() {
         tokio::try_join!(saga.run(hang(&wf, "inside")), hang(&wf, "outside")).map(|_| String::new())
     }
     async fn changed(wf: Workflow, _: Outside, _: u64) -> Outcome {
-        wf.signal("never").await
+        wf.receive(Signal::named("never")).await
     }
     for version in [3, 4] {
         at_version(version, declared(&Ran::default(), both, defaults), move |site| async move {

@@ -1,5 +1,4 @@
 //! Workflows on a fixed list of members, in the simulation.
-#![expect(deprecated, reason = "the released ways to declare a service stay tested")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod admission;
@@ -15,9 +14,12 @@ mod divergence;
 mod edits;
 mod errors;
 mod flows;
+#[path = "../../../durable/tests/suite/frozen.rs"]
+mod frozen;
 mod generated;
 mod handover;
 mod in_flight;
+mod lenient;
 mod many_runs;
 #[expect(dead_code, reason = "the tests of `durable` use the rest")]
 #[path = "../../../durable/tests/suite/node.rs"]

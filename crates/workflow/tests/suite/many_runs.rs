@@ -5,6 +5,7 @@ use std::time::SystemTime;
 use durable::Store;
 use netkernel::host;
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Action, Error, Failure, Filter, Resume, Status, Warning, Workflow};
 
 use super::builds::{Site, empty_backup, shards};
@@ -18,7 +19,7 @@ const WAITS: u64 = 2;
 async fn job(wf: Workflow, Outside { ran, .. }: Outside, case: u64) -> Outcome {
     if case == WAITS {
         wf.set_label("approval");
-        wf.signal::<()>("approved").await?;
+        wf.receive(Signal::<()>::named("approved")).await?;
     }
     let step = wf.step("work", async |_| match ran.note(wf.key()) {
         1 if case == FAILS => Err(Failure::permanent("down")),
@@ -120,7 +121,7 @@ async fn family(wf: Workflow, Outside { flows, .. }: Outside, input: u64) -> Out
         }
         1 => wf.child("done", &flows, &SECRET).await.and(wf.child("middle", &flows, &2).await),
         2 => wf.child("last", &flows, &3).await,
-        3 => wf.signal("never").await,
+        3 => wf.receive(Signal::named("never")).await,
         _ => wf.step("talk", async |step| step.emit("a secret").await.map(|()| "a secret".to_owned())).await,
     }
 }
@@ -144,6 +145,9 @@ fn a_deleted_run_and_its_children_are_not_in_the_next_backup() {
             site.begin("root", input).await;
             site.begin("other", 3).await;
             world.run_for(30 * SECOND).await;
+            if holds_version {
+                site.freeze("2-family", || ()).await;
+            }
             site.prepare(program, |settings| settings.hold_version(false));
             site.restart().await;
             assert!(runs().await? == count + 1 && has_secret(&site).await);
@@ -155,4 +159,20 @@ fn a_deleted_run_and_its_children_are_not_in_the_next_backup() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn a_run_without_a_list_of_its_children_is_deleted_with_them() {
+    in_a_world(async |world| {
+        let site = super::frozen::Frozen::<()>::read("2-family")
+            .restore(&world, declared(&Ran::default(), family, unchecked))
+            .await?;
+        let runs =
+            async || site.with(async |store| flows(&store).matching(Filter::new()).count().await).await;
+        assert!(runs().await? == 5 && has_secret(&site).await);
+        assert!(site.with(async |store| run(&store, "root").delete().await).await?);
+        world.run_for(10 * SECOND).await;
+        assert!(runs().await? == 1 && !has_secret(&site).await);
+        Ok(())
+    });
 }

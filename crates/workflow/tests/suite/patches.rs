@@ -1,6 +1,7 @@
 //! Deploys that change what a run in flight would do.
 
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Status, Workflow};
 
 use super::builds::Site;
@@ -25,7 +26,7 @@ async fn order(wf: Workflow, ran: Ran, code: Code) -> Outcome {
         Code::AddsFailingStep => check().await?,
         Code::AddsToleratedStep => drop(check().await),
         Code::AddsReturn => return ran.step(&wf, "decline").await,
-        Code::AddsWait => wf.signal("approved").await?,
+        Code::AddsWait => wf.receive(Signal::named("approved")).await?,
         Code::Patched if wf.patched("check") => check().await?,
         _ => {}
     }
@@ -35,8 +36,8 @@ async fn order(wf: Workflow, ran: Ran, code: Code) -> Outcome {
         _ => "charge",
     };
     ran.step(&wf, charge).await?;
-    wf.signal::<()>("packed").await.ok();
-    let shipped = wf.signal("shipped").await.map(|()| String::new());
+    wf.receive(Signal::<()>::named("packed")).await.ok();
+    let shipped = wf.receive(Signal::named("shipped")).await.map(|()| String::new());
     if shipped.is_err() {
         ran.step(&wf, "refund").uncancellable().await?;
     }
@@ -131,12 +132,12 @@ fn a_failure_that_was_tolerated_two_deploys_ago_does_not_hold_an_added_step() {
     async fn old(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
         wf.step::<(), _>("mail", async |_| Err(Failure::permanent("bounced"))).await.ok();
         ran.step(&wf, "note").await?;
-        wf.signal::<()>("go").await?;
+        wf.receive(Signal::<()>::named("go")).await?;
         if is_new {
             ran.step(&wf, "added").await?;
         }
         ran.step(&wf, "charge").await?;
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
     on_strict(
         |wf, Outside { ran, .. }, _| old(wf, ran, false),
@@ -188,10 +189,10 @@ fn a_second_deploy_does_not_skip_what_the_rollback_has_charged() {
         if is_new && wf.step::<(), _>("check", async |_| Err(Failure::permanent("suspicious"))).await.is_err()
         {
             ran.step(&wf, "ask").await?;
-            return wf.signal::<()>("go").await.and(Err("declined".into()));
+            return wf.receive(Signal::<()>::named("go")).await.and(Err("declined".into()));
         }
         ran.step(&wf, "charge").await?;
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
     on_strict(
         |wf, Outside { ran, .. }, _| appeal(wf, ran, true),
@@ -219,7 +220,7 @@ fn the_rollback_of_an_added_step_does_not_pause_a_run_that_has_tolerated_a_failu
             ran.step(&wf, "added").await?;
         }
         wf.step::<(), _>("mail", async |_| Err(Failure::permanent("bounced"))).await.ok();
-        wf.signal::<()>("never").await.ok();
+        wf.receive(Signal::<()>::named("never")).await.ok();
         Ok(String::new())
     }
     on_strict(
@@ -319,7 +320,7 @@ fn a_pending_deadline_does_not_hide_the_payment_that_an_added_return_skips() {
 #[test]
 fn a_lenient_run_reports_the_refund_that_it_skips() {
     let old = |wf, Outside { ran, .. }, _| order(wf, ran, Code::Old);
-    on_flows(1, old, defaults, async |site, ran| {
+    on_flows(1, old, Flow::lenient, async |site, ran| {
         site.begin("a", 0).await;
         site.world.run_for(SECOND).await;
         site.switch_to(declared(
@@ -365,7 +366,7 @@ fn a_patch_changes_only_the_runs_that_have_not_passed_it() {
 #[test]
 fn a_patch_after_a_wait_applies_to_the_runs_in_that_wait() {
     async fn late(wf: Workflow, is_new: bool) -> Outcome {
-        wf.signal::<()>("go").await?;
+        wf.receive(Signal::<()>::named("go")).await?;
         Ok((is_new && wf.patched("late")).to_string())
     }
     on_strict(
@@ -420,8 +421,8 @@ fn a_deploy_may_add_a_key_to_a_transaction_and_pauses_a_run_whose_key_it_changes
             calls.push(wf.get(durable::names::Server::<Counter>::named("audits")).key(flows.name()).add(1));
         }
         wf.atomically("book", calls).await??;
-        wf.signal::<()>("go").await?;
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::<()>::named("go")).await?;
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
     on_strict(
         |wf, outside, _| book(wf, outside, "ada", false),

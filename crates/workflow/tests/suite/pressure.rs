@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::task::Poll;
 
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Status, Workflow};
 
 use super::flows::*;
@@ -18,13 +19,13 @@ async fn is_ready(future: &mut (impl Future + Unpin)) -> bool {
 fn pinned_operations_complete_in_the_order_of_the_journal_when_they_are_polled_again() {
     async fn cart(wf: Workflow, _: Outside, _: u64) -> Outcome {
         let (mut deadline, mut paid) =
-            (pin!(wf.sleep("deadline", 5 * SECOND)), pin!(wf.signal::<()>("paid")));
+            (pin!(wf.sleep("deadline", 5 * SECOND)), pin!(wf.receive(Signal::<()>::named("paid"))));
         loop {
             tokio::select! {
                 biased;
                 _ = &mut deadline => return Ok("expired".to_owned()),
                 _ = &mut paid => return Ok("paid".to_owned()),
-                _ = wf.signal::<()>("item") => wf.sleep("busy", 10 * SECOND).await?,
+                _ = wf.receive(Signal::<()>::named("item")) => wf.sleep("busy", 10 * SECOND).await?,
             }
         }
     }
@@ -76,9 +77,9 @@ fn a_step_without_any_time_makes_its_attempt() {
 fn unread_signals_do_not_count_towards_the_limit_of_the_journal() {
     async fn drain(wf: Workflow, Outside { ran, .. }: Outside, left: u64) -> Outcome {
         if left == 20 {
-            wf.signal::<()>("begin").await?;
+            wf.receive(Signal::<()>::named("begin")).await?;
         }
-        wf.signal::<()>("job").await?;
+        wf.receive(Signal::<()>::named("job")).await?;
         let done = ran.step(&wf, "work").await;
         if left == 1 { done } else { wf.restart(&(left - 1)).await }
     }
@@ -135,14 +136,15 @@ fn a_flood_of_signals_from_another_run_holds_up_no_child_and_survives_restarts()
             0 => wf.child("sender", &flows, &1).await?,
             1 => {
                 for digit in 2..=6 {
-                    wf.send("digit", &flows.key("a"), &digit.to_string().repeat(200 << 10)).await?;
+                    wf.send_to(&flows.key("a"), Signal::named("digit"), &digit.to_string().repeat(200 << 10))
+                        .await?;
                 }
                 return Ok(String::new());
             }
             2..10_000 => String::new(),
             _ => return Ok(role.to_string()),
         };
-        let digit: u64 = wf.signal::<String>("digit").await?[..1].parse()?;
+        let digit: u64 = wf.receive(Signal::<String>::named("digit")).await?[..1].parse()?;
         wf.restart(&(role * 10 + digit)).await
     }
     with_flows(
@@ -178,12 +180,12 @@ fn a_full_outbox_delays_messages_and_loses_no_function() {
         }
         for number in 0..8 {
             ran.step(&wf, "work").await?;
-            wf.send("note", &flows.key(wf.key()), &number).await?;
+            wf.send_to(&flows.key(wf.key()), Signal::named("note"), &number).await?;
         }
         let children = wf.map("children", 0..8, 8, |_| wf.child("child", &flows, &1)).await?;
         let mut notes = Vec::new();
         for _ in &children {
-            notes.push(wf.signal::<u32>("note").await?);
+            notes.push(wf.receive(Signal::<u32>::named("note")).await?);
         }
         Ok(format!("{notes:?}"))
     }

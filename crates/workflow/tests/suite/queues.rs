@@ -7,6 +7,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use sim::SECOND;
 use tokio::time::Instant;
 use workflow::names::Queue;
+use workflow::names::Signal;
 use workflow::{Failure, Limits, Operation, QueueSummary, Retry, Status, Workflow};
 
 use super::builds::{Build, Site, on_build};
@@ -189,7 +190,10 @@ async fn ending(wf: Workflow, Outside { ran, .. }: Outside, case: u64) -> Outcom
         0 => failing(|| Failure::new("busy").retry_after(900 * SECOND)).await,
         1 => failing(|| Failure::permanent("no")).await,
         2 => failing(|| Failure::new("down")).retry(Retry::default().pause_after(1)).await,
-        3 => wf.timeout("deadline", SECOND, ask(&wf, &ran, "ask", 50)).await.or(wf.signal("never").await),
+        3 => wf
+            .timeout("deadline", SECOND, ask(&wf, &ran, "ask", 50))
+            .await
+            .or(wf.receive(Signal::named("never")).await),
         // Past the panic hook, which would fail the simulation.
         4 => wf.step("ask", async |_| std::panic::resume_unwind(Box::new("on purpose"))).queue(MODEL).await,
         5 => {
@@ -236,7 +240,7 @@ fn a_lost_attempt_asks_again_and_a_removed_step_returns_its_permit() {
         site.world.run_for(SECOND).await;
         site.restart().await;
         assert_eq!((site.permits_after(2).await, site.queue().await.granted), ((1, 1), 2));
-        let without = async |wf: Workflow, _, _| wf.signal("never").await;
+        let without = async |wf: Workflow, _, _| wf.receive(Signal::named("never")).await;
         site.switch_to(with_queue(declared(&ran, without, defaults), Limits::new().concurrency(1))).await;
         assert_eq!(site.permits_after(3).await, (0, 0));
         Ok(())

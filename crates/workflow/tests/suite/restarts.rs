@@ -2,6 +2,7 @@
 
 use sim::SECOND;
 use workflow::Workflow;
+use workflow::names::Signal;
 
 use super::flows::*;
 
@@ -10,7 +11,7 @@ async fn endless(wf: Workflow, Outside { flows, .. }: Outside, input: u64) -> Ou
     match input {
         0 => drop(wf.timeout("patience", SECOND, wf.child("slow", &flows, &2)).await),
         1 => drop(wf.child("quick", &flows, &3).await),
-        2 => return wf.signal("never").await,
+        2 => return wf.receive(Signal::named("never")).await,
         _ => return Ok(String::new()),
     }
     wf.sleep("nap", SECOND).await?;

@@ -1,12 +1,15 @@
 //! A failure that the function has handled stays, without a question where the run shows that. A fallback may be a signal.
 
+use std::sync::Arc;
+
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Resume, Workflow};
 
 use super::builds::{Build, Site};
 use super::flows::*;
 use super::resumes::{act, assert_refused, effects};
-use super::versions::at_version;
+use super::versions::{at_version, from_version};
 
 /// What the function gets over. Release 0.1.4 resumes each of these with each [`Fatal`] without a question.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -41,7 +44,9 @@ async fn order(wf: Workflow, Outside { ran, counters, .. }: Outside, input: u64)
         Handled::Refusal => wf.call("points", counters.key("points").take(1)).await?.is_err(),
         Handled::Failure => failing("no such coupon").await.is_err(),
         Handled::EqualFailure => failing("ship is down").await.is_err(),
-        Handled::Timeout => wf.timeout("quote", SECOND, wf.signal::<()>("quoted")).await.is_err(),
+        Handled::Timeout => {
+            wf.timeout("quote", SECOND, wf.receive(Signal::<()>::named("quoted"))).await.is_err()
+        }
         Handled::Nothing => wf.now("ordered").await < std::time::UNIX_EPOCH,
     };
     if has_failed {
@@ -153,7 +158,7 @@ fn a_handled_failure_raises_no_question_after_a_deploy() {
 /// If the card is declined, the customer pays by a transfer. A bug then fails the run, with a failure of its own or with that of the card.
 async fn paying(wf: Workflow, Outside { ran, .. }: Outside, returns_decline: u64) -> Outcome {
     if let Err(decline) = act(&wf, &ran, "card").await {
-        wf.signal::<()>("transferred").await?;
+        wf.receive(Signal::<()>::named("transferred")).await?;
         return Err(if returns_decline > 0 { decline } else { "a bad reference".into() });
     }
     Ok(String::new())
@@ -161,19 +166,22 @@ async fn paying(wf: Workflow, Outside { ran, .. }: Outside, returns_decline: u64
 
 async fn paying_without_bug(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
     if act(&wf, &ran, "card").await.is_err() {
-        wf.signal::<()>("transferred").await?;
+        wf.receive(Signal::<()>::named("transferred")).await?;
     }
     act(&wf, &ran, "ship").await.map(|()| String::new())
 }
 
 #[test]
 fn a_resume_offers_to_keep_a_failure_that_a_signal_has_made_up_for() {
-    async fn check(site: Site, ran: Ran, returns_decline: u64, seconds_to_signal: u32) -> sim::Result {
+    async fn write(site: Arc<Site>, ran: Ran, returns_decline: u64, seconds_to_signal: u32) -> sim::Result {
         ran.note("break card");
         site.begin("a", returns_decline).await;
         site.world.run_for(seconds_to_signal * SECOND).await;
         site.signal("a", "transferred").await;
         site.result("a").await.unwrap_err();
+        Ok(())
+    }
+    async fn check(site: Arc<Site>, ran: Ran) -> sim::Result {
         ran.note("fix card");
         assert_refused(site.resume("a", Resume::new()).await, "`keep card#1`");
         site.switch_to(declared(&ran, paying_without_bug, defaults)).await;
@@ -186,10 +194,9 @@ fn a_resume_offers_to_keep_a_failure_that_a_signal_has_made_up_for() {
     for (version, returns_decline, seconds_to_signal) in
         [(4, 0, 0), (4, 0, 5), (4, 1, 0), (3, 0, 0), (3, 1, 5)]
     {
-        let ran = Ran::default();
-        at_version(version, declared(&ran, paying, defaults), move |site| {
-            check(site, ran.cleared(), returns_decline, seconds_to_signal)
-        });
+        let name = format!("transferred-{returns_decline}-{seconds_to_signal}");
+        let write = move |site, ran| write(site, ran, returns_decline, seconds_to_signal);
+        from_version((version, &name), |ran| declared(ran, paying, defaults), write, check);
     }
 }
 
@@ -197,7 +204,7 @@ fn a_resume_offers_to_keep_a_failure_that_a_signal_has_made_up_for() {
 fn a_failure_stays_if_the_function_has_gone_on_from_its_signal() {
     async fn insured(wf: Workflow, Outside { ran, counters, .. }: Outside, _: u64) -> Outcome {
         if act(&wf, &ran, "card").await.is_err() {
-            wf.signal::<()>("transferred").await?;
+            wf.receive(Signal::<()>::named("transferred")).await?;
         }
         Ok(wf.call("stock", counters.key("stock").take(1)).await??.to_string())
     }
@@ -215,7 +222,7 @@ fn a_failure_stays_if_the_function_has_gone_on_from_its_signal() {
 #[test]
 fn a_handled_timeout_stays_when_a_later_failure_gets_another_text() {
     async fn quoted(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
-        if wf.timeout("quote", SECOND, wf.signal::<()>("quoted")).await.is_err() {
+        if wf.timeout("quote", SECOND, wf.receive(Signal::<()>::named("quoted"))).await.is_err() {
             act(&wf, &ran, "invoice").await?;
         }
         act(&wf, &ran, "ship").await.map(|()| String::new()).map_err(|_| Failure::new("not shipped"))
@@ -230,7 +237,7 @@ fn a_handled_timeout_stays_when_a_later_failure_gets_another_text() {
 #[test]
 fn a_resume_offers_to_keep_a_timeout_or_a_raced_failure_that_a_signal_has_made_up_for() {
     async fn paying(wf: Workflow, Outside { ran, .. }: Outside, is_raced: u64) -> Outcome {
-        let mut transfer = std::pin::pin!(wf.signal::<()>("transferred").into_future());
+        let mut transfer = std::pin::pin!(wf.receive(Signal::<()>::named("transferred")).into_future());
         let paid = if is_raced > 0 {
             tokio::select! {
                 biased;
@@ -250,20 +257,23 @@ fn a_resume_offers_to_keep_a_timeout_or_a_raced_failure_that_a_signal_has_made_u
     for (version, is_raced, failed) in
         [(4, 0, "limit#1"), (3, 0, "limit#1"), (4, 1, "card#1"), (3, 1, "card#1")]
     {
-        let ran = Ran::default();
-        at_version(version, declared(&ran, paying, defaults), move |site| {
-            let ran = ran.cleared();
-            async move {
+        from_version(
+            (version, &format!("made-up-{is_raced}")),
+            |ran| declared(ran, paying, defaults),
+            move |site, ran| async move {
                 ran.note("break card");
                 site.begin("a", is_raced).await;
                 site.world.run_for(5 * SECOND).await;
                 site.signal("a", "transferred").await;
                 site.result("a").await.unwrap_err();
+                Ok(())
+            },
+            move |site, _| async move {
                 assert_refused(site.resume("a", Resume::new()).await, &format!("`keep {failed}`"));
                 let kept = site.resume("a", Resume::new().keep(failed).keep_all().dry_run()).await?;
                 assert_eq!(kept.repeated, [""; 0], "{version} {failed}");
                 Ok(())
-            }
-        });
+            },
+        );
     }
 }

@@ -1,12 +1,13 @@
 //! A resume accepts nothing, and an acceptance accepts only the reason of its pause.
 
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Resume, Status, Workflow};
 
 use super::builds::Site;
 use super::flows::*;
 use super::resumes::{act, assert_refused, effects};
-use super::versions::at_version;
+use super::versions::from_version;
 
 async fn terminate(site: &Site) {
     site.with(async |store| run(&store, "a").terminate().await).await.unwrap();
@@ -109,7 +110,7 @@ fn a_kept_effect_may_be_left_out_after_a_new_failure_and_may_not_be_replaced() {
 fn the_pause_for_a_deploy_outlasts_a_termination() {
     async fn old(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         act(&wf, &ran, "charge").await?;
-        wf.signal::<()>("go").await.map(|()| "done".to_owned())
+        wf.receive(Signal::<()>::named("go")).await.map(|()| "done".to_owned())
     }
     async fn new(wf: Workflow, Outside { ran, .. }: Outside, fails: u64) -> Outcome {
         if fails > 0 {
@@ -250,20 +251,23 @@ fn a_saga_that_was_terminated_during_its_undo_actions_finishes_them() {
 
 #[test]
 fn a_pause_that_was_terminated_at_version_3_outlasts_the_upgrade() {
-    let ran = Ran::default();
-    at_version(3, declared(&ran, order, defaults), move |site| {
-        let ran = ran.cleared();
-        async move {
+    from_version(
+        (3, "terminated-pause"),
+        |ran| declared(ran, order, defaults),
+        async move |site, ran| {
             begin_with_broken_refund(&site, &ran, 0).await;
             terminate(&site).await;
             assert_refused(site.resume("a", Resume::new()).await, "needs version 4");
+            Ok(())
+        },
+        async move |site, ran| {
             site.raise_version(declared(&ran, order, defaults)).await;
             assert_refused(site.resume("a", Resume::new()).await, "give `keep-all`");
             site.resume("a", Resume::new().keep_all()).await?;
             assert_paused(&site.after(5, "a").await, "an undo action has failed");
             Ok(())
-        }
-    });
+        },
+    );
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! What a resume keeps must still fit what it repeats. These cases come from generated programs.
 
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Resume, Status, Workflow};
 
 use super::builds::on_build;
 use super::flows::*;
 use super::resumes::{act, assert_refused, effects};
-use super::versions::at_version;
+use super::versions::from_version;
 
 #[test]
 fn a_dropped_step_does_not_use_its_idempotency_key_for_another_input() {
@@ -316,21 +317,24 @@ fn accepting_a_failed_undo_at_version_3_accepts_no_divergence() {
         };
         saga.run(body).await.map(|()| String::new())
     }
-    let ran = Ran::default();
-    at_version(3, declared(&ran, paying, defaults), move |site| {
-        let ran = ran.cleared();
-        async move {
+    from_version(
+        (3, "failed-undo"),
+        |ran| declared(ran, paying, defaults),
+        async move |site, ran| {
             ran.note("break ship");
             ran.note("break recall");
             site.begin("a", 0).await;
             assert_paused(&site.after(9, "a").await, "an undo action has failed");
+            Ok(())
+        },
+        async move |site, ran| {
             ran.note("switch");
             assert!(site.accept("a").await);
             assert_paused(&site.after(9, "a").await, "has not reached `card`");
             assert_eq!(effects(&ran), "card ship recall");
             Ok(())
-        }
-    });
+        },
+    );
 }
 
 #[test]
@@ -345,7 +349,7 @@ fn a_parallel_branch_does_not_hide_that_a_swapped_step_has_failed() {
         let packing = async {
             wf.sleep("rest", 3 * SECOND).await?;
             act(&wf, &ran, "pack").await?;
-            wf.signal::<()>("packed").await
+            wf.receive(Signal::<()>::named("packed")).await
         };
         tokio::try_join!(paying, packing).map(|_| String::new())
     }

@@ -4,7 +4,7 @@ use workflow::{Progress, Resume, Workflow};
 
 use super::builds::Site;
 use super::flows::*;
-use super::versions::at_version;
+use super::versions::from_version;
 
 async fn answers(wf: Workflow, Outside { ran, .. }: Outside, count: u64) -> Outcome {
     for _ in 0..count {
@@ -35,17 +35,24 @@ async fn progress(site: &Site) -> String {
 fn each_voided_step_with_values_is_restarted_before_any_new_value() {
     // The marks of the last case take two turns.
     for (version, count) in [(3, 2), (4, 2), (4, 300)] {
-        at_version(version, declared(&Ran::default(), answers, unchecked), move |site| async move {
-            site.begin("a", count as u64).await;
-            site.result("a").await?;
-            let mut expected = "ve".repeat(count);
-            for (from, voided) in [("mail", 0), ("reply", 1), ("reply#1", count)] {
-                site.resume("a", Resume::new().from(from).dry_run()).await?;
-                site.resume("a", Resume::new().from(from)).await?;
-                expected.extend(["r".repeat(voided), "ve".repeat(voided)]);
-                assert_eq!(progress(&site).await, expected);
-            }
-            Ok(())
-        });
+        from_version(
+            (version, &format!("progress-{count}")),
+            |ran| declared(ran, answers, unchecked),
+            move |site, _| async move {
+                site.begin("a", count as u64).await;
+                site.result("a").await?;
+                Ok(())
+            },
+            move |site, _| async move {
+                let mut expected = "ve".repeat(count);
+                for (from, voided) in [("mail", 0), ("reply", 1), ("reply#1", count)] {
+                    site.resume("a", Resume::new().from(from).dry_run()).await?;
+                    site.resume("a", Resume::new().from(from)).await?;
+                    expected.extend(["r".repeat(voided), "ve".repeat(voided)]);
+                    assert_eq!(progress(&site).await, expected);
+                }
+                Ok(())
+            },
+        );
     }
 }

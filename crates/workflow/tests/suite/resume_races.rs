@@ -1,13 +1,14 @@
 //! A resume among deadlines, timeouts, loops and deploys. Most of these cases come from generated programs.
 
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Resume, Workflow};
 
 use super::builds::{Site, on_build};
 use super::flows::*;
 use super::resume_fallbacks::lingering;
 use super::resumes::{act, assert_refused, effects};
-use super::versions::at_version;
+use super::versions::from_version;
 
 /// Each of two rounds has a deadline. With the input 1 they have different names.
 async fn rounds(wf: Workflow, Outside { ran, .. }: Outside, naming: u64) -> Outcome {
@@ -65,11 +66,18 @@ fn a_kept_deadline_that_is_about_to_pass_is_asked_about() {
 
 #[test]
 fn an_old_journal_asks_about_each_time_of_a_loop() {
-    at(3, rounds, async |site, ran| {
-        site.fail(&ran, "ship", 0).await;
-        assert_refused(site.resume("a", Resume::new().repeat("start#2")).await, "`repeat start#1`");
-        Ok(())
-    });
+    from_version(
+        (3, "times-of-a-loop"),
+        |ran| declared(ran, rounds, defaults),
+        async move |site, ran| {
+            site.fail(&ran, "ship", 0).await;
+            Ok(())
+        },
+        async move |site, _| {
+            assert_refused(site.resume("a", Resume::new().repeat("start#2")).await, "`repeat start#1`");
+            Ok(())
+        },
+    );
 }
 
 #[test]
@@ -96,7 +104,7 @@ async fn tolerant(wf: Workflow, Outside { ran, flows, .. }: Outside, form: u64) 
     }
     let saga = wf.saga();
     let charge = || saga.with_undo(act(&wf, &ran, "charge"), act(&wf, &ran, "refund"));
-    let paid = || wf.signal::<()>("paid");
+    let paid = || wf.receive(Signal::<()>::named("paid"));
     let body = async {
         match form {
             0 => _ = wf.timeout("limit", 5 * SECOND, async { tokio::try_join!(charge(), paid()) }).await,
@@ -156,14 +164,21 @@ fn an_old_journal_asks_before_the_kept_failure_of_a_child_overtakes_its_timeout(
         let (shipped, ordered) = tokio::join!(act(&wf, &ran, "ship"), optional);
         shipped.and(ordered)
     }
-    at(3, joined, async |site, ran| {
-        site.fail(&ran, "ship", 0).await;
-        site.switch_to(lingering(&ran, joined)).await;
-        let choices = Resume::new().keep("order#1");
-        assert_refused(site.resume("a", choices.clone()).await, "`keep limit#1`");
-        assert_eq!(site.resume("a", choices.keep("limit#1")).await?.repeated, ["ship"]);
-        Ok(site.result("a").await.map(drop)?)
-    });
+    from_version(
+        (3, "child-and-timeout"),
+        |ran| declared(ran, joined, defaults),
+        async move |site, ran| {
+            site.fail(&ran, "ship", 0).await;
+            Ok(())
+        },
+        async move |site, ran| {
+            site.switch_to(lingering(&ran, joined)).await;
+            let choices = Resume::new().keep("order#1");
+            assert_refused(site.resume("a", choices.clone()).await, "`keep limit#1`");
+            assert_eq!(site.resume("a", choices.keep("limit#1")).await?.repeated, ["ship"]);
+            Ok(site.result("a").await.map(drop)?)
+        },
+    );
 }
 
 /// Only a second charge has an undo action. With the input 0 there is none, and with 2 a check precedes each.
@@ -209,51 +224,53 @@ fn an_undo_action_after_the_only_use_is_trusted_until_a_second_use_begins() {
     }
 }
 
-/// Runs a test with a store that is held at this version.
-fn at<F, T>(
-    version: u32,
-    function: impl Fn(Workflow, Outside, u64) -> F + Copy + Send + Sync + 'static,
-    test: impl Fn(Site, Ran) -> T + Copy + Send + Sync + 'static,
-) where
-    F: Future<Output = Outcome> + Send + 'static,
-    T: Future<Output = sim::Result> + Send + 'static,
-{
-    let ran = Ran::default();
-    at_version(version, declared(&ran, function, defaults), move |site| test(site, ran.cleared()));
-}
-
 #[test]
 fn a_timeout_that_has_ended_beside_the_cause_is_not_kept() {
     async fn nested(wf: Workflow, _: Outside, _: u64) -> Outcome {
-        wf.timeout("outer", 5 * SECOND, wf.timeout("inner", 5 * SECOND, wf.signal("go"))).await
+        wf.timeout("outer", 5 * SECOND, wf.timeout("inner", 5 * SECOND, wf.receive(Signal::named("go"))))
+            .await
     }
     on_strict(nested, defaults, async |site, ran| {
         site.fail(&ran, "nothing", 0).await;
         assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["inner", "outer"]);
         Ok(())
     });
-    at(3, nested, async |site, ran| {
-        site.fail(&ran, "nothing", 0).await;
-        assert_eq!(site.resume("a", Resume::new().dry_run()).await?.repeated, ["inner", "outer"]);
-        site.switch_to(lingering(&ran, nested)).await;
-        assert_refused(site.resume("a", Resume::new()).await, "`repeat outer#1`");
-        Ok(())
-    });
+    from_version(
+        (3, "nested-timeouts"),
+        |ran| declared(ran, nested, defaults),
+        async move |site, ran| {
+            site.fail(&ran, "nothing", 0).await;
+            Ok(())
+        },
+        async move |site, ran| {
+            assert_eq!(site.resume("a", Resume::new().dry_run()).await?.repeated, ["inner", "outer"]);
+            site.switch_to(lingering(&ran, nested)).await;
+            assert_refused(site.resume("a", Resume::new()).await, "`repeat outer#1`");
+            Ok(())
+        },
+    );
 }
 
 #[test]
 fn an_old_timeout_after_the_failure_stays_with_its_fallback() {
     async fn late(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         let shipped = act(&wf, &ran, "ship").await;
-        let paid = wf.timeout("limit", 5 * SECOND, wf.signal::<()>("paid")).await;
+        let paid = wf.timeout("limit", 5 * SECOND, wf.receive(Signal::<()>::named("paid"))).await;
         act(&wf, &ran, if paid.is_ok() { "receipt" } else { "invoice" }).await?;
         shipped.map(|()| String::new())
     }
-    at(3, late, async |site, ran| {
-        site.fail(&ran, "ship", 0).await;
-        assert_eq!(site.resume("a", Resume::new().keep("invoice")).await?.repeated, ["ship"]);
-        Ok(())
-    });
+    from_version(
+        (3, "timeout-after-failure"),
+        |ran| declared(ran, late, defaults),
+        async move |site, ran| {
+            site.fail(&ran, "ship", 0).await;
+            Ok(())
+        },
+        async move |site, _| {
+            assert_eq!(site.resume("a", Resume::new().keep("invoice")).await?.repeated, ["ship"]);
+            Ok(())
+        },
+    );
 }
 
 #[test]
@@ -261,15 +278,22 @@ fn an_old_deadline_outside_a_saga_gets_a_new_time() {
     async fn late(wf: Workflow, _: Outside, _: u64) -> Outcome {
         let end = wf.now("start").await + 5 * SECOND;
         tokio::select! {
-            signal = wf.signal("go") => signal,
+            signal = wf.receive(Signal::named("go")) => signal,
             _ = wf.sleep_until("end", end) => Err("too late".into()),
         }
     }
-    at(3, late, async |site, ran| {
-        site.fail(&ran, "nothing", 0).await;
-        assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["start", "end"]);
-        Ok(())
-    });
+    from_version(
+        (3, "deadline-outside-saga"),
+        |ran| declared(ran, late, defaults),
+        async move |site, ran| {
+            site.fail(&ran, "nothing", 0).await;
+            Ok(())
+        },
+        async move |site, _| {
+            assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["start", "end"]);
+            Ok(())
+        },
+    );
 }
 
 #[test]
@@ -296,11 +320,18 @@ fn a_later_failure_with_the_text_of_a_refusal_is_not_the_cause() {
         assert_refused(site.resume("a", Resume::new()).await, "`repeat failed:debit#1`");
         Ok(())
     });
-    at(3, refused, async |site, ran| {
-        site.fail(&ran, "nothing", 0).await;
-        assert_refused(site.resume("a", Resume::new()).await, "`repeat failed:debit#1`");
-        Ok(())
-    });
+    from_version(
+        (3, "refusal"),
+        |ran| declared(ran, refused, defaults),
+        async move |site, ran| {
+            site.fail(&ran, "nothing", 0).await;
+            Ok(())
+        },
+        async move |site, _| {
+            assert_refused(site.resume("a", Resume::new()).await, "`repeat failed:debit#1`");
+            Ok(())
+        },
+    );
 }
 
 #[test]
@@ -383,7 +414,7 @@ fn after_deploy<T>(
                 break;
             }
         }
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
     let ran = Ran::default();
     let old = declared(&ran, move |wf, outside, _| steps(wf, outside.ran, old), |kind| kind.build_id("A"));

@@ -1,6 +1,7 @@
 //! A resume follows recorded facts about failures, loops, signals, deadlines and other runs. Without one, it asks.
 
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Resume, Status, Workflow};
 
 use super::flows::*;
@@ -84,7 +85,7 @@ fn keeping_an_effect_or_a_signal_keeps_no_failure_of_that_name() {
         let shipped = act(&wf, &ran, "ship").await;
         ran.step(&wf, "ship").await?;
         shipped?;
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
     on_strict(twice, defaults, async |site, ran| {
         site.fail(&ran, "ship", 0).await;
@@ -168,13 +169,13 @@ pub(super) async fn confirmed(wf: Workflow, Outside { ran, flows, .. }: Outside,
     if depth > 0 {
         return wf.child("order", &flows, &0).await;
     }
-    wf.signal::<()>("approved").await?;
+    wf.receive(Signal::<()>::named("approved")).await?;
     let saga = wf.saga();
     let body = async {
         saga.undo(act(&wf, &ran, "refund")).reverses("charge");
         act(&wf, &ran, "charge").await?;
         act(&wf, &ran, "pack").await?;
-        wf.signal::<()>("paid").await?;
+        wf.receive(Signal::<()>::named("paid")).await?;
         act(&wf, &ran, "ship").await.map(|()| String::new())
     };
     saga.run(body).await
@@ -300,9 +301,9 @@ fn a_random_number_is_drawn_again_if_only_undone_operations_have_used_it() {
 /// The run with the input 1 is the subscription.
 pub(super) async fn subscribing(wf: Workflow, Outside { ran, flows, .. }: Outside, input: u64) -> Outcome {
     if input == 1 {
-        wf.signal::<()>("plan").await?;
+        wf.receive(Signal::<()>::named("plan")).await?;
         act(&wf, &ran, "welcome").await?;
-        return wf.signal("end").await.map(|()| String::new());
+        return wf.receive(Signal::named("end")).await.map(|()| String::new());
     }
     let subscription = flows.key("b");
     let saga = wf.saga();
@@ -310,7 +311,7 @@ pub(super) async fn subscribing(wf: Workflow, Outside { ran, flows, .. }: Outsid
         wf.start("subscribe", &subscription, &1).await?;
         saga.undo(wf.step("unsubscribe", async |_| Ok(subscription.cancel().await.map(drop)?)))
             .reverses("subscribe");
-        wf.send("plan", &subscription, &()).await?;
+        wf.send_to(&subscription, Signal::named("plan"), &()).await?;
         wf.sleep("settle", 2 * SECOND).await?;
         act(&wf, &ran, "ship").await.map(|()| String::new())
     };

@@ -6,15 +6,18 @@ use super::flows::*;
 use super::resume_fallbacks::lingering;
 use super::resume_rows::{confirmed, outage, punctual, subscribing, trip};
 use super::resumes::{assert_refused, effects};
-use super::versions::at_version;
+use super::versions::from_version;
 
 #[test]
 fn the_operator_chooses_among_equal_failures() {
-    let ran = Ran::default();
-    at_version(3, declared(&ran, outage, defaults), move |site| {
-        let ran = ran.cleared();
-        async move {
+    from_version(
+        (3, "equal-failures"),
+        |ran| declared(ran, outage, defaults),
+        async move |site, ran| {
             site.fail(&ran, "ship", 0).await;
+            Ok(())
+        },
+        async move |site, ran| {
             let replayed = site.resume("a", Resume::new().keep_all().dry_run()).await?;
             assert_eq!(replayed.repeated, ["ship", "alert"]);
             site.switch_to(lingering(&ran, outage)).await;
@@ -23,33 +26,37 @@ fn the_operator_chooses_among_equal_failures() {
             site.result("a").await?;
             assert_eq!(effects(&ran), "card cheque ship alert ship");
             Ok(())
-        }
-    });
+        },
+    );
 }
 
 #[test]
 fn a_loop_is_resumed_only_if_all_its_uses_were_undone() {
-    let ran = Ran::default();
-    at_version(3, declared(&ran, trip, defaults), move |site| {
-        let ran = ran.cleared();
-        async move {
+    from_version(
+        (3, "undone-loop"),
+        |ran| declared(ran, trip, defaults),
+        async move |site, ran| {
             site.fail(&ran, "ship", 0).await;
-            assert_eq!(site.resume("a", Resume::new().dry_run()).await?.renewed, ["book"; 3]);
             ran.note("break ship");
             site.begin("b", 1).await;
             site.result("b").await.unwrap_err();
+            ran.note("fix ship");
+            Ok(())
+        },
+        async move |site, _| {
+            assert_eq!(site.resume("a", Resume::new().dry_run()).await?.renewed, ["book"; 3]);
             assert_refused(site.resume("b", Resume::new()).await, "`cancel` ran after");
             Ok(())
-        }
-    });
+        },
+    );
 }
 
 #[test]
 fn a_signal_is_awaited_again_only_after_the_upgrade() {
-    let ran = Ran::default();
-    at_version(3, declared(&ran, confirmed, defaults), move |site| {
-        let ran = ran.cleared();
-        async move {
+    from_version(
+        (3, "answered-signal"),
+        |ran| declared(ran, confirmed, defaults),
+        async move |site, ran| {
             ran.note("break ship");
             site.begin("a", 0).await;
             for signal in ["approved", "paid"] {
@@ -59,45 +66,65 @@ fn a_signal_is_awaited_again_only_after_the_upgrade() {
             site.result("a").await.unwrap_err();
             assert_refused(site.resume("a", Resume::new()).await, "`paid` may answer `charge`");
             assert_refused(site.resume("a", Resume::new().repeat("paid")).await, "need version 4");
+            Ok(())
+        },
+        async move |site, ran| {
             site.raise_version(declared(&ran, confirmed, defaults)).await;
             site.resume("a", Resume::new().repeat("paid")).await?;
             assert_eq!(site.after(9, "a").await.status, Status::Waiting);
             Ok(())
-        }
-    });
+        },
+    );
 }
 
 #[test]
 fn a_missed_deadline_gets_a_new_time() {
-    let ran = Ran::default();
-    at_version(3, declared(&ran, punctual, defaults), move |site| {
-        let ran = ran.cleared();
-        async move {
+    async fn resume(site: &super::builds::Site) -> sim::Result {
+        assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["charge", "charged", "deadline"]);
+        Ok(site.result("a").await.map(drop)?)
+    }
+    from_version(
+        (3, "missed-deadline"),
+        |ran| declared(ran, punctual, defaults),
+        async move |site, ran| {
             site.fail(&ran, "nothing", 0).await;
-            assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["charge", "charged", "deadline"]);
-            site.result("a").await?;
+            Ok(())
+        },
+        async move |site, _| resume(&site).await,
+    );
+    from_version(
+        (3, "met-deadline"),
+        |ran| declared(ran, punctual, defaults),
+        async move |site, ran| {
+            site.fail(&ran, "nothing", 0).await;
+            resume(&site).await
+        },
+        async move |site, _| {
             // This deadline has lost its race, and has left no entry.
             assert_refused(
                 site.resume("a", Resume::new().from("ship")).await,
                 "`charged` may set a deadline",
             );
             Ok(())
-        }
-    });
+        },
+    );
 }
 
 #[test]
 fn a_start_is_repeated_once_its_run_is_deleted() {
-    let ran = Ran::default();
-    at_version(3, declared(&ran, subscribing, defaults), move |site| {
-        let ran = ran.cleared();
-        async move {
+    from_version(
+        (3, "started-run"),
+        |ran| declared(ran, subscribing, defaults),
+        async move |site, ran| {
             site.fail(&ran, "ship", 0).await;
+            Ok(())
+        },
+        async move |site, _| {
             assert_refused(site.resume("a", Resume::new()).await, "delete that run");
             site.with(async |store| run(&store, "b").delete().await).await?;
             site.resume("a", Resume::new()).await?;
             assert_eq!(site.after(9, "b").await.status, Status::Waiting);
             Ok(())
-        }
-    });
+        },
+    );
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Error, Failure, Operation, Resume, Resumed, Status, Workflow};
 
 use super::builds::Site;
@@ -227,7 +228,7 @@ fn a_refusal_a_timeout_a_cancellation_and_a_termination_are_resumed() {
     async fn slow(wf: Workflow, Outside { ran, counters, .. }: Outside, _: u64) -> Outcome {
         act(&wf, &ran, "quote").await?;
         wf.call("debit", counters.key("total").take(1)).await??;
-        wf.timeout("deadline", 30 * SECOND, wf.signal::<()>("approved")).await?;
+        wf.timeout("deadline", 30 * SECOND, wf.receive(Signal::<()>::named("approved"))).await?;
         act(&wf, &ran, "ship").await.map(|()| "done".to_owned())
     }
     on_strict(slow, defaults, async |site, ran| {

@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use sim::{SECOND, World};
 use tokio::time::timeout;
+use workflow::names::Signal;
 use workflow::{Error, Status, Workflow};
 
 use super::builds::Site;
@@ -15,7 +16,7 @@ async fn review(wf: Workflow, Outside { ran, flows, .. }: Outside, children: u64
     }
     wf.map("parts", 0..children, 100, |_| wf.child("part", &flows, &0)).await?;
     ran.step(&wf, "ask").await?;
-    wf.signal("approved").await
+    wf.receive(Signal::named("approved")).await
 }
 
 #[tier::slow]
@@ -134,8 +135,11 @@ fn the_retry_of_a_signal_does_not_reach_the_next_run() {
         site.begin(key, 0).await;
         let test = site.with(async move |store| {
             let run = run(&store, key);
-            let mut signal =
-                run.signal("approved", "ada").idempotency_key("once").timeout(60 * SECOND).into_future();
+            let mut signal = run
+                .send(Signal::named("approved"), &"ada")
+                .idempotency_key("once")
+                .timeout(60 * SECOND)
+                .into_future();
             lose_reply(signal.as_mut()).await;
             assert_eq!(run.describe().await?.status, Status::Completed);
             run.delete().await?;

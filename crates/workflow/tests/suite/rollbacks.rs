@@ -1,6 +1,7 @@
 //! Rollbacks of runs that have tolerated a failure.
 
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Retry, Status, Workflow};
 
 use super::builds::Site;
@@ -28,7 +29,7 @@ fn a_step_that_the_rollback_brings_back_runs_after_a_failure_that_both_builds_to
             wf.sleep("breath", 10 * SECOND).await?;
         }
         ran.step(&wf, "charge").await?;
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
     let old = |wf, Outside { ran, .. }, _| order(wf, ran, false);
     on_strict(old, defaults, move |site, ran| async move {
@@ -46,10 +47,10 @@ fn a_step_that_the_rollback_brings_back_runs_after_a_failure_that_both_builds_to
 fn a_restart_does_not_end_the_pause_for_a_failure_that_another_build_has_bypassed() {
     async fn appeal(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
         if is_new && bounce(&wf, "check").await.is_err() {
-            return wf.signal::<()>("go").await.and(Err("declined".into()));
+            return wf.receive(Signal::<()>::named("go")).await.and(Err("declined".into()));
         }
         ran.step(&wf, "charge").await?;
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
     let new = |wf, Outside { ran, .. }, _| appeal(wf, ran, true);
     on_strict(new, defaults, move |site, ran| async move {
@@ -71,7 +72,7 @@ fn after_an_acceptance_a_cancellation_still_spares_the_step_in_front_of_a_record
             ran.step(&wf, "audit").await?;
         }
         ran.step(&wf, "charge").await?;
-        let shipped = wf.signal("shipped").await.map(|()| String::new());
+        let shipped = wf.receive(Signal::named("shipped")).await.map(|()| String::new());
         ran.step(&wf, "refund").uncancellable().await.and(shipped)
     }
     let old = |wf, Outside { ran, .. }, _| order(wf, ran, false);
@@ -94,7 +95,7 @@ fn an_added_step_that_has_not_ended_does_not_hold_the_run_after_the_rollback() {
             wf.step::<(), _>("audit", async |_| Err("down".into())).await?;
         }
         ran.step(&wf, "charge").await?;
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
     let old = |wf, Outside { ran, .. }, _| order(wf, ran, false);
     on_strict(old, defaults, move |site, ran| async move {
@@ -119,7 +120,7 @@ fn an_operation_that_a_rollback_only_finishes_does_not_count_as_added() {
             wf.sleep("breath", 60 * SECOND).await?;
         }
         ran.step(&wf, "charge").await?;
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
     let new = |wf, Outside { ran, .. }, _| order(wf, ran, true);
     let old = |wf, Outside { ran, .. }, _| order(wf, ran, false);
@@ -150,7 +151,7 @@ fn a_bypassed_failure_pauses_the_run_even_if_both_paths_meet_again() {
         if is_approved && case != CHARGE_FOLLOWS_SIGNAL {
             ran.step(&wf, "charge").await?;
         }
-        wf.signal::<()>("go").await?;
+        wf.receive(Signal::<()>::named("go")).await?;
         if is_approved && case == CHARGE_FOLLOWS_SIGNAL {
             ran.step(&wf, "charge").await?;
         }
@@ -180,7 +181,7 @@ fn a_later_failure_does_not_hide_that_of_an_added_step() {
         if !is_new || bounce(&wf, "check").await.is_ok() {
             ran.step(&wf, "charge").await?;
         }
-        wf.signal::<()>("go").await?;
+        wf.receive(Signal::<()>::named("go")).await?;
         bounce(&wf, "report").await.ok();
         keep_failing(&wf, "archive").await
     }
@@ -210,7 +211,7 @@ fn the_failure_of_an_added_step_does_not_hold_the_run_for_a_build_that_has_toler
         if version >= 3 {
             ran.step(&wf, "charge").await?;
         }
-        wf.signal("go").await.map(|()| String::new())
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
     }
     let version = |number| move |wf, Outside { ran, .. }, _| order(wf, ran, number);
     on_strict(version(1), defaults, move |site, ran| async move {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use durable::Schedule;
 use sim::SECOND;
 use tokio::time::Instant;
+use workflow::names::Signal;
 use workflow::{Error, Failure, Progress, Retry, Sort, Status, Workflow};
 
 use super::builds::{Site, shards};
@@ -18,7 +19,7 @@ fn a_run_waits_without_memory_and_no_recorded_step_runs_again_after_a_crash() {
         let (luck, placed) = (wf.random("luck").await, wf.now("placed").await);
         wf.set_label("awaiting shipment");
         let end = tokio::select! {
-            parcel = wf.signal::<String>("shipped") => parcel?,
+            parcel = wf.receive(Signal::<String>::named("shipped")) => parcel?,
             expired = wf.sleep_until("deadline", placed + 100 * SECOND) => expired.map(|()| "expired".to_owned())?,
         };
         let same = wf.step("keep", |_| async { Ok(luck) }).await? == luck;
@@ -39,7 +40,7 @@ fn a_run_waits_without_memory_and_no_recorded_step_runs_again_after_a_crash() {
         .await?;
         site.restart().await;
         site.with(async |store| {
-            run(&store, "a").signal("shipped", "parcel").await?;
+            run(&store, "a").send(Signal::named("shipped"), &"parcel").await?;
             assert_eq!(run(&store, "a").result().await?, "pay 5 reserve parcel true");
             assert_eq!(run(&store, "b").result().await?, "pay 6 reserve expired true");
             let summary = run(&store, "b").describe().await?;
@@ -171,7 +172,7 @@ fn a_transaction_takes_effect_once_whenever_an_outage_of_a_week_begins() {
     }
     in_a_world(|world| async move {
         let site =
-            Site::start(&world, 1, (build(&Ran::default(), transfer, defaults), shards(4)), None).await?;
+            Site::start(&world, 1, (declared(&Ran::default(), transfer, defaults), shards(4)), None).await?;
         let mut interrupted = 0;
         for round in 1..=12_u32 {
             site.with(async move |store| run(&store, &round.to_string()).start(&0).await).await?;
@@ -201,7 +202,7 @@ fn a_transaction_takes_effect_once_whenever_an_outage_of_a_week_begins() {
 }
 
 #[test]
-fn a_cancellation_fails_what_the_run_waits_for_once_and_reaches_its_child() {
+fn a_cancellation_fails_what_the_run_waits_for_and_reaches_its_child() {
     async fn saga(wf: Workflow, Outside { ran, flows, counters }: Outside, depth: u64) -> Outcome {
         let waited = match depth {
             0 => wf
@@ -213,9 +214,9 @@ fn a_cancellation_fails_what_the_run_waits_for_once_and_reaches_its_child() {
                 .call("firm", counters.key("b").add_slowly(5))
                 .uncancellable()
                 .await
-                .and(wf.signal("never").await),
+                .and(wf.receive(Signal::named("never")).await),
         };
-        ran.step(&wf, &format!("undo {depth}")).await?;
+        ran.step(&wf, &format!("undo {depth}")).uncancellable().await?;
         waited
     }
     with_flows(saga, defaults, async |store, ran| {
@@ -231,7 +232,7 @@ fn a_cancellation_fails_what_the_run_waits_for_once_and_reaches_its_child() {
             matches!(run(&store, "firm").result().await, Err(Error::Failed(failure)) if failure.is_cancelled())
         );
         assert_eq!(run(&store, "ended").cancel().await, Err(Error::Ended(Status::Terminated)));
-        assert_eq!(ran.all(), ["undo 1", "undo 0", "undo 2"]);
+        assert_eq!(ran.all(), ["undo 0", "undo 1", "undo 2"], "a child ends before its parent");
         for (key, count) in [("a", 0), ("b", 1), ("c", 0)] {
             assert_eq!(counter(&store, key).add(0).await?, count);
         }
@@ -244,13 +245,13 @@ fn turns_runs_and_schedules_start_and_signal_runs() {
     async fn relay(wf: Workflow, Outside { flows, .. }: Outside, input: u64) -> Outcome {
         match input {
             0 => {
-                let heard: String = wf.signal("go").await?;
+                let heard: String = wf.receive(Signal::named("go")).await?;
                 wf.start("start", &flows.key("second"), &1).await?;
-                wf.send("go", &flows.key("second"), &format!("{heard}, relayed")).await?;
+                wf.send_to(&flows.key("second"), Signal::named("go"), &format!("{heard}, relayed")).await?;
                 let (good, bad) = tokio::join!(wf.child("good", &flows, &2), wf.child("bad", &flows, &3));
                 Ok(format!("{}; {}", good?, bad.unwrap_err()))
             }
-            1 => wf.signal("go").await,
+            1 => wf.receive(Signal::named("go")).await,
             2 => Ok("fine".to_owned()),
             _ => Err("no".into()),
         }
@@ -289,7 +290,7 @@ fn a_loop_restarts_with_its_unread_signals_and_withdraws_the_sleeps_that_lose() 
         wf.sleep("first", 2 * SECOND).await?;
         for _ in 0..3 {
             tokio::select! {
-                digit = wf.signal::<u64>("digit") => total = total * 10 + digit?,
+                digit = wf.receive(Signal::<u64>::named("digit")) => total = total * 10 + digit?,
                 _ = wf.sleep("quiet", 10 * SECOND) => return Ok(total.to_string()),
             }
         }
@@ -299,10 +300,10 @@ fn a_loop_restarts_with_its_unread_signals_and_withdraws_the_sleeps_that_lose() 
         let run = run(&store, "a");
         run.start(&0).await?;
         for digit in 1..=8 {
-            run.signal("digit", &digit).idempotency_key(digit.min(7).to_string()).await.ok();
+            run.send(Signal::named("digit"), &digit).idempotency_key(digit.min(7).to_string()).await.ok();
         }
         pass(12).await;
-        run.signal("digit", &9).await?;
+        run.send(Signal::named("digit"), &9).await?;
         assert_eq!(run.result().await?, "12345679");
         let summary = run.describe().await?;
         assert_eq!((summary.restarts, summary.entries), (2, 5));

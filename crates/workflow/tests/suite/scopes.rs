@@ -1,15 +1,18 @@
 //! Scopes nest, directly and through `async` blocks. A journal from below version 4 of the store keeps its names.
 
+use std::sync::Arc;
+
 use std::future::ready;
 
 use futures_util::FutureExt;
 use netkernel::{BoxFuture, host};
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Status, Workflow};
 
 use super::builds::Site;
 use super::flows::*;
-use super::versions::at_version;
+use super::versions::from_version;
 
 /// Each decimal digit of `layers` is one construct around a sleep. The outermost is the last.
 fn nested(wf: &Workflow, layers: u64) -> BoxFuture<'_, Result<(), Failure>> {
@@ -63,22 +66,29 @@ fn any_three_constructs_nest() {
 #[test]
 fn an_older_journal_keeps_its_names_and_is_not_cancelled() {
     let program = || declared(&Ran::default(), layered, defaults);
-    at_version(3, program(), move |site| async move {
-        let runs = [("a", 112, "s/wait"), ("b", 21, "wait"), ("c", 23, "wait"), ("d", 1612, "s/s/wait")];
-        for (key, layers, _) in runs {
-            site.begin(key, layers).await;
-            site.cancel(key).await;
-        }
-        site.raise_version(program()).await;
-        for (key, _, name) in runs {
-            site.result(key).await?;
-            assert_eq!(names(&site, key).await, [name]);
-        }
-        site.begin("new", 112).await;
-        site.result("new").await?;
-        assert_eq!(names(&site, "new").await, ["s/s/wait"]);
-        Ok(())
-    });
+    let runs = [("a", 112, "s/wait"), ("b", 21, "wait"), ("c", 23, "wait"), ("d", 1612, "s/s/wait")];
+    from_version(
+        (3, "scopes"),
+        |_| program(),
+        move |site, _| async move {
+            for (key, layers, _) in runs {
+                site.begin(key, layers).await;
+                site.cancel(key).await;
+            }
+            Ok(())
+        },
+        move |site, _| async move {
+            site.raise_version(program()).await;
+            for (key, _, name) in runs {
+                site.result(key).await?;
+                assert_eq!(names(&site, key).await, [name]);
+            }
+            site.begin("new", 112).await;
+            site.result("new").await?;
+            assert_eq!(names(&site, "new").await, ["s/s/wait"]);
+            Ok(())
+        },
+    );
 }
 
 #[test]
@@ -86,17 +96,24 @@ fn an_undo_action_that_is_a_scope_runs_after_a_cancellation_in_any_journal() {
     async fn order(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         let saga = wf.saga();
         saga.undo(wf.scope("x", ran.step(&wf, "refund").map(|done| done.map(drop))));
-        saga.run(wf.scope("y", wf.signal("shipped"))).await
+        saga.run(wf.scope("y", wf.receive(Signal::named("shipped")))).await
     }
-    let test = async |site: Site| {
-        site.begin("a", 0).await;
+    async fn check(site: &Site) -> sim::Result {
         site.cancel("a").await;
         assert_eq!(site.after(1, "a").await.status, Status::Cancelled);
-        assert_eq!(names(&site, "a").await, ["shipped", "x/refund"]);
+        assert_eq!(names(site, "a").await, ["shipped", "x/refund"]);
         Ok(())
-    };
-    on_strict(order, defaults, move |site, _| test(site));
-    at_version(3, declared(&Ran::default(), order, defaults), test);
+    }
+    on_strict(order, defaults, async |site, _| {
+        site.begin("a", 0).await;
+        check(&site).await
+    });
+    from_version(
+        (3, "undo-in-scope"),
+        |ran| declared(ran, order, defaults),
+        begin,
+        async |site, _| check(&site).await,
+    );
 }
 
 #[test]
@@ -104,16 +121,23 @@ fn an_uncancellable_saga_decides_as_the_release_that_may_have_written_its_journa
     async fn order(wf: Workflow, _: Outside, _: u64) -> Outcome {
         let saga = wf.saga();
         let shielded = wf.uncancellable(wf.scope("x", saga.run(wf.sleep("ship", 5 * SECOND))));
-        Ok(tokio::join!(shielded, wf.signal::<()>("never")).0.is_ok().to_string())
+        Ok(tokio::join!(shielded, wf.receive(Signal::<()>::named("never"))).0.is_ok().to_string())
     }
-    let test = async |site: Site, stands: &'static str| {
-        site.begin("a", 0).await;
+    async fn check(site: &Site, stands: &str) -> sim::Result {
         site.cancel("a").await;
         assert_eq!(site.result("a").await?, stands);
         Ok(())
-    };
-    at_version(3, declared(&Ran::default(), order, defaults), move |site| test(site, "false"));
-    on_strict(order, defaults, move |site, _| test(site, "true"));
+    }
+    from_version(
+        (3, "uncancellable-saga"),
+        |ran| declared(ran, order, defaults),
+        begin,
+        async |site, _| check(&site, "false").await,
+    );
+    on_strict(order, defaults, async |site, _| {
+        site.begin("a", 0).await;
+        check(&site, "true").await
+    });
 }
 
 #[test]
@@ -159,4 +183,10 @@ fn maps_are_numbered_in_their_scope_whichever_branches_a_select_polls() {
         assert_eq!(names(&site, "a").await, ["a/m[0]/1", "b/m[0]/2", "a/m#2[0]/3", "inside", "m#2[0]/5"]);
         Ok(())
     });
+}
+
+async fn begin(site: Arc<Site>, _: Ran) -> sim::Result {
+    site.begin("a", 0).await;
+    site.after(1, "a").await;
+    Ok(())
 }

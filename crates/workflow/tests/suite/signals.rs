@@ -1,12 +1,13 @@
 //! Signals that come too early, too late, or with another type.
 
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Error, Status, Workflow};
 
 use super::flows::*;
 
 async fn waiting(wf: Workflow, _: Outside, _: u64) -> Outcome {
-    let first: String = wf.signal("go").await?;
+    let first: String = wf.receive(Signal::named("go")).await?;
     wf.sleep("nap", SECOND).await?;
     Ok(first)
 }
@@ -20,7 +21,7 @@ fn a_signal_of_another_type_is_set_aside_and_shown() {
         assert_warned(&summary, "a signal `go` was set aside, because it is no `alloc::string::String`");
         assert_eq!(summary.status, Status::Waiting);
         site.with(async |store| {
-            run(&store, "a").signal("go", "parcel").await?;
+            run(&store, "a").send(Signal::named("go"), &"parcel").await?;
             assert_eq!(run(&store, "a").result().await?, "parcel");
             let journal = run(&store, "a").journal().take(9).await?;
             assert!(journal.iter().map(|(_, entry)| &entry.name).eq([
@@ -42,9 +43,11 @@ fn a_signal_that_was_set_aside_stays_so_for_a_build_that_could_read_it() {
         site.begin("a", 0).await;
         site.signal("a", "go").await;
         site.world.run_for(SECOND).await;
-        let any = async |wf: Workflow, _, _| Ok(wf.signal::<durable::Value>("go").await?.to_string());
-        site.switch_to(build(&ran, any, defaults)).await;
-        site.with(async |store| run(&store, "a").signal("go", &7).await).await?;
+        let any = async |wf: Workflow, _, _| {
+            Ok(wf.receive(Signal::<durable::Value>::named("go")).await?.to_string())
+        };
+        site.switch_to(declared(&ran, any, defaults)).await;
+        site.with(async |store| run(&store, "a").send(Signal::named("go"), &7).await).await?;
         assert_eq!(site.with(async |store| run(&store, "a").result().await).await?, "7");
         Ok(())
     });
@@ -53,10 +56,12 @@ fn a_signal_that_was_set_aside_stays_so_for_a_build_that_could_read_it() {
 #[test]
 fn a_signal_that_was_refused_can_be_repeated_under_its_idempotency_key() {
     async fn late(wf: Workflow, _: Outside, _: u64) -> Outcome {
-        wf.signal::<String>("paid").await?;
+        wf.receive(Signal::<String>::named("paid")).await?;
         wf.sleep("nap", 10 * SECOND).await?;
         let mut bytes = 0;
-        while let Ok(text) = wf.timeout("quiet", 10 * SECOND, wf.signal::<String>("text")).await {
+        while let Ok(text) =
+            wf.timeout("quiet", 10 * SECOND, wf.receive(Signal::<String>::named("text"))).await
+        {
             bytes += text.len();
         }
         Ok((bytes >> 10).to_string())
@@ -64,8 +69,8 @@ fn a_signal_that_was_refused_can_be_repeated_under_its_idempotency_key() {
     with_flows(late, defaults, async |store, _| {
         let (run, large) = (run(&store, "a"), "x".repeat(200 << 10));
         let (paid, text) = (
-            || run.signal("paid", "450").idempotency_key("1"),
-            |id| run.signal("text", &large).idempotency_key(id),
+            || run.send(Signal::named("paid"), &"450").idempotency_key("1"),
+            |id| run.send(Signal::named("text"), &large).idempotency_key(id),
         );
         assert_eq!(paid().await, Err(Error::NotFound));
         run.start(&0).await?;
@@ -149,7 +154,7 @@ fn the_key_of_a_lost_signal_is_deleted_after_its_report() {
 fn a_signal_of_a_handler_that_is_rejected_is_reported() {
     with_flows(
         waiting,
-        |kind| kind.signal::<String>("go"),
+        |kind| kind.accepting(Signal::<String>::named("go")),
         async |store, _| {
             run(&store, "a").start(&0).await?;
             for (name, rejection) in

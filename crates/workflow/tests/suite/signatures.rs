@@ -6,7 +6,7 @@ use durable::Durable;
 use durable::macros::Wire;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use workflow::{Failure, Kind, Retry, Workflow, Workflows};
+use workflow::{Failure, Kind, Retry, Workflow};
 
 use super::builds::Build;
 use super::flows::{self, CounterMethods as _, counter, run};
@@ -36,9 +36,10 @@ async fn add(wf: Workflow, counters: Durable<Counter>) -> Result<String, Failure
 fn calls_keep_their_values_as_transactions_and_as_messages() {
     for version in [3, 4] {
         let build: Build = Arc::new(|app| {
-            app.spawn("counters", durable::Kind::<flows::Counter>::default())?;
+            app.serve("counters", durable::Kind::<flows::Counter>::default())?;
             let counters = app.kind("counters");
-            Workflows::spawn(app, "flows", Kind::new(move |wf, _: u64| add(wf, counters.clone())))?;
+            workflow::names::Flow::named("flows")
+                .declare(&app.member, Kind::new(move |wf, _: u64| add(wf, counters.clone())))?;
             Ok(())
         });
         at_version(version, build, async |site| {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Kind, Resume, Retry, Status, Workflow};
 
 use super::flows::*;
@@ -18,7 +19,7 @@ async fn fetch(wf: Workflow, Outside { ran, .. }: Outside, bytes: u64) -> Outcom
         Ok(text) => text,
         Err(failure) => return Ok(failure.to_string()),
     };
-    wf.signal::<()>("go").await?;
+    wf.receive(Signal::<()>::named("go")).await?;
     Ok(blake3::hash(text.as_bytes()).to_string())
 }
 
@@ -118,7 +119,7 @@ fn a_saga_and_a_timeout_do_not_multiply_the_size_of_a_future() {
 fn a_termination_copies_no_child_into_the_state() {
     async fn parent(wf: Workflow, Outside { flows, .. }: Outside, count: u64) -> Outcome {
         wf.map("items", 0..count, 20, |_| wf.child("child", &flows, &0)).await?;
-        wf.signal("go").await
+        wf.receive(Signal::named("go")).await
     }
     on_strict(parent, unchecked, async |site, _| {
         site.begin("a", 20).await;

@@ -9,6 +9,7 @@ use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Instrument, Metadata, Span, Subscriber};
 use workflow::Workflow;
+use workflow::names::Signal;
 
 use super::flows::{CounterMethods, Outcome, Outside, counter, defaults, on_flows, run};
 
@@ -94,7 +95,7 @@ async fn three_steps(wf: Workflow, outside: Outside, _: u64) -> Outcome {
     outside.ran.step(&wf, "first").await?;
     wf.sleep("night", 3 * SECOND).await?;
     outside.ran.step(&wf, "rested").await?;
-    wf.signal::<()>("go").await?;
+    wf.receive(Signal::<()>::named("go")).await?;
     outside.ran.step(&wf, "moved").await
 }
 
@@ -118,7 +119,7 @@ fn a_run_and_a_transaction_have_their_spans_in_the_trace_of_their_caller() {
         let (survivor, request) = (if leader == "n1" { "n2" } else { "n1" }, shipment.clone());
         let ended = site.on(survivor, |app| {
             async move {
-                run(&app.store, "17").signal("go", &()).timeout(30 * SECOND).await?;
+                run(&app.store, "17").send(Signal::named("go"), &()).timeout(30 * SECOND).await?;
                 run(&app.store, "17").result().await
             }
             .instrument(request)

@@ -6,11 +6,12 @@ use durable::macros::Wire;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Status, Workflow};
 
 use super::builds::on_build;
 use super::flows::*;
-use super::versions::at_version;
+use super::versions::from_version;
 
 /// Its values change when the test notes `flipped`. They keep their bytes.
 async fn flipping(wf: Workflow, Outside { ran, counters, flows }: Outside, case: u64) -> Outcome {
@@ -23,7 +24,7 @@ async fn flipping(wf: Workflow, Outside { ran, counters, flows }: Outside, case:
             2 => drop(pay().input(&("route", (one, other))).await?),
             3 => drop(pay().input(&vec![one, other]).await?),
             4 => wf.start("pay", &flows.key("other"), &(100 + one)).await?,
-            5 => wf.send("pay", &flows.key("other"), &one).await?,
+            5 => wf.send_to(&flows.key("other"), Signal::named("pay"), &one).await?,
             _ => {}
         }
         wf.sleep("pace", 10 * SECOND).await?;
@@ -53,18 +54,25 @@ fn values_that_have_changed_places_pause_a_loop() {
 #[test]
 fn the_marks_of_version_3_fit_after_an_upgrade() {
     let program = || declared(&Ran::default(), flipping, |kind| kind.build_id("one"));
-    at_version(3, program(), move |site| async move {
-        let keys = ["call", "elements", "tuple", "list", "start", "send"];
-        for (case, key) in (0..).zip(keys) {
-            site.begin(key, case).await;
-        }
-        site.raise_version(program()).await;
-        for key in keys {
-            let summary = site.after(30, key).await;
-            assert_eq!((summary.status, summary.warning), (Status::Completed, None));
-        }
-        Ok(())
-    });
+    let keys = ["call", "elements", "tuple", "list", "start", "send"];
+    from_version(
+        (3, "marks"),
+        |_| program(),
+        move |site, _| async move {
+            for (case, key) in (0..).zip(keys) {
+                site.begin(key, case).await;
+            }
+            Ok(())
+        },
+        move |site, _| async move {
+            site.raise_version(program()).await;
+            for key in keys {
+                let summary = site.after(30, key).await;
+                assert_eq!((summary.status, summary.warning), (Status::Completed, None));
+            }
+            Ok(())
+        },
+    );
 }
 
 #[derive(Default, Serialize, Deserialize, Wire)]
@@ -102,7 +110,7 @@ fn hash_maps_and_hash_sets_cause_no_alarm() {
         Ok(String::new())
     }
     let program: super::builds::Build = std::sync::Arc::new(|app| {
-        let shelves = app.spawn("shelves", durable::Kind::new(|_| Shelf::default()))?;
+        let shelves = app.serve("shelves", durable::Kind::new(|_| Shelf::default()))?;
         let kind = Flow::new(move |wf, _| stock(wf, shelves.clone()));
         Ok(workflow::names::Flow::named("flows").declare(&app.member, kind)?)
     });

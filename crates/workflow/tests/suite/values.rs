@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Kind, Workflow, Workflows};
 
 use super::builds::{Build, on_build};
@@ -24,11 +25,11 @@ struct New {
 
 /// Restarts with its input until a signal makes it return that input.
 fn program<I: Serialize + DeserializeOwned + Send + Sync + 'static>() -> Build {
-    let plan = async |wf: Workflow, plan: I| match wf.signal("restart").await? {
+    let plan = async |wf: Workflow, plan: I| match wf.receive(Signal::named("restart")).await? {
         true => wf.restart(&plan).await,
         false => Ok::<I, Failure>(plan),
     };
-    Arc::new(move |app| Ok(Workflows::spawn(app, "plans", Kind::new(plan)).map(drop)?))
+    Arc::new(move |app| Ok(workflow::names::Flow::named("plans").declare(&app.member, Kind::new(plan))?))
 }
 
 #[test]
@@ -41,7 +42,7 @@ fn a_restart_keeps_a_field_that_its_build_does_not_know_and_a_hash_set_is_the_sa
         }
         for (build, restarts) in [(program::<Old>(), true), (program::<New>(), false)] {
             site.switch_to(build).await;
-            site.with(async move |store| run(store).signal("restart", &restarts).await).await?;
+            site.with(async move |store| run(store).send(Signal::named("restart"), &restarts).await).await?;
             site.world.run_for(SECOND).await;
         }
         assert_eq!(site.with(async move |store| run(store).result().await).await?, plan());
@@ -58,11 +59,11 @@ fn a_random_default_of_an_input_is_the_same_in_each_replay() {
     }
     let job = async |wf: Workflow, job: Job| {
         let seen = wf.step("reserve", async |_| Ok(job.id)).await?;
-        wf.signal("go").await.map(|()| seen == job.id)
+        wf.receive(Signal::named("go")).await.map(|()| seen == job.id)
     };
     on_build(
         1,
-        Arc::new(move |app| Ok(Workflows::spawn(app, "jobs", Kind::new(job)).map(drop)?)),
+        Arc::new(move |app| Ok(workflow::names::Flow::named("jobs").declare(&app.member, Kind::new(job))?)),
         async |site| {
             let run = |store: durable::Store| Workflows::<durable::Value, bool>::new(&store, "jobs").key("a");
             for is_new in [true, false] {
@@ -72,7 +73,7 @@ fn a_random_default_of_an_input_is_the_same_in_each_replay() {
                 );
                 site.restart().await;
             }
-            site.with(async move |store| run(store).signal("go", &()).await).await?;
+            site.with(async move |store| run(store).send(Signal::named("go"), &()).await).await?;
             assert!(site.with(async move |store| run(store).result().await).await?);
             Ok(())
         },

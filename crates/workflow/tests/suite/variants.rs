@@ -56,14 +56,19 @@ async fn write(wf: Workflow, sample: usize) -> Result<Target, Failure> {
 }
 
 fn program(configure: fn(Kind<usize, Target>) -> Kind<usize, Target>) -> Build {
-    Arc::new(move |app| Ok(Workflows::spawn(app, "probes", configure(Kind::new(write))).map(drop)?))
+    Arc::new(move |app| {
+        Ok(workflow::names::Flow::named("probes").declare(&app.member, configure(Kind::new(write)))?)
+    })
 }
 
 #[test]
 fn an_input_or_signal_that_would_be_another_variant_is_rejected() {
-    let probe = async |wf: Workflow, first: Target| Ok::<_, Failure>([first, wf.signal("next").await?]);
-    let program: Build =
-        Arc::new(move |app| Ok(Workflows::spawn(app, "probes", Kind::new(probe).accepting(NEXT)).map(drop)?));
+    let probe = async |wf: Workflow, first: Target| {
+        Ok::<_, Failure>([first, wf.receive(Signal::named("next")).await?])
+    };
+    let program: Build = Arc::new(move |app| {
+        Ok(workflow::names::Flow::named("probes").declare(&app.member, Kind::new(probe).accepting(NEXT))?)
+    });
     on_build(1, program, async |site| {
         site.with(async |store| {
             let name = Target::Name(IP.to_string());
@@ -75,7 +80,7 @@ fn an_input_or_signal_that_would_be_another_variant_is_rejected() {
             }
             // Only the leader knows the type that would read these.
             is_rejected(run::<_, ()>(&store, "b").start(&Ordered::Ip(IP)).await);
-            is_rejected(started.signal("next", &Ordered::Ip(IP)).await);
+            is_rejected(started.send(Signal::named("next"), &Ordered::Ip(IP)).await);
             started.send(NEXT, &name).await.unwrap();
             assert_eq!(started.result().await.unwrap(), [name.clone(), name]);
         })
@@ -131,15 +136,18 @@ fn a_run_stops_at_a_value_that_reads_back_as_another_variant() {
 
 #[test]
 fn a_marked_signal_is_a_repetition_of_one_that_an_earlier_release_has_sent() {
-    let wait = async |wf: Workflow, (): ()| wf.signal::<()>("end").await;
-    let program: Build = Arc::new(move |app| Ok(Workflows::spawn(app, "probes", Kind::new(wait)).map(drop)?));
+    let wait = async |wf: Workflow, (): ()| wf.receive(Signal::<()>::named("end")).await;
+    let program: Build =
+        Arc::new(
+            move |app| Ok(workflow::names::Flow::named("probes").declare(&app.member, Kind::new(wait))?),
+        );
     on_build(1, program, async |site| {
         site.with(async |store| {
             let run = run::<(), ()>(&store, "a");
             run.start(&()).await?;
             // A bare address has the bytes that the enum had.
-            run.signal("next", &IP).idempotency_key("once").await?;
-            run.signal("next", &Ordered::Ip(IP)).idempotency_key("once").await
+            run.send(Signal::named("next"), &IP).idempotency_key("once").await?;
+            run.send(Signal::named("next"), &Ordered::Ip(IP)).idempotency_key("once").await
         })
         .await?;
         Ok(())

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::{Failure, Resume, Saga, Status, Workflow};
 
 use super::flows::*;
@@ -101,7 +102,7 @@ fn a_failed_step_is_undone_and_a_refused_call_is_not() {
         let body = async {
             saga.with_undo(wf.call("add", total.add(1)), act(&wf, &ran, "unadd")).await?;
             let _refused = saga.with_undo(wf.call("take", total.take(9)), act(&wf, &ran, "untake")).await?;
-            saga.with_undo(wf.send("go", &other, &()), act(&wf, &ran, "stop")).await?;
+            saga.with_undo(wf.send_to(&other, Signal::named("go"), &()), act(&wf, &ran, "stop")).await?;
             saga.with_undo(act(&wf, &ran, "charge"), act(&wf, &ran, "refund")).await
         };
         saga.run(body).await.map(|()| String::new())

@@ -78,7 +78,7 @@ async fn payout(wf: Workflow, (funds, unserved, flows): Reached, case: u64) -> O
 
 fn program(retention_s: u32) -> Build {
     Arc::new(move |app| {
-        let reached = (app.spawn("funds", durable::Kind::default())?, app.kind("unserved"), flows(app));
+        let reached = (app.serve("funds", durable::Kind::default())?, app.kind("unserved"), flows(app));
         let kind = Kind::new(move |wf, case| payout(wf, reached.clone(), case));
         Ok(workflow::names::Flow::named("flows")
             .declare(&app.member, kind.retention(retention_s * SECOND))?)

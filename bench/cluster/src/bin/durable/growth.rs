@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use clusterluck_bench_cluster::counter::{Command, call};
 use clusterluck_bench_cluster::load::{Call, Until, run};
-use clusterluck_bench_cluster::nodes::VOTERS;
 use clusterluck_bench_cluster::{CALLERS, Failure};
 use testkit::Process;
 use tokio::time::{Instant, sleep};
@@ -18,9 +17,8 @@ use crate::store::Store;
 pub async fn split() -> Result<(), Failure> {
     let mut store = Store::start(3, 1).await?;
     fill(&store, 0..1_000).await?;
-    let operator = store.nodes.caller().await?;
-    #[expect(deprecated, reason = "it stores nothing, and runs no servers")]
-    let handle = operator.durable().founder(VOTERS[0]).open().await?;
+    let operator = store.nodes.operator().await?;
+    let handle = operator.store();
     handle.ready(clusterluck_bench_cluster::PATIENCE).await?;
     let slowest = slowest_call_during(&mut store, async |_| {
         let began = Instant::now();

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use clusterluck::durable::{Batch, Durable, DurableCx, Kind, Log, Map, Store, Stream, WhenFull};
+use clusterluck::durable::{Batch, Durable, DurableCx, Kind, Log, Map, Stream, WhenFull};
 use clusterluck::prelude::*;
 use clusterluck::{Builder, Cluster};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use crate::kinds::serve;
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(100);
 
@@ -110,7 +112,7 @@ impl Coupon {
 /// Runs a first build that stores the data, and returns the second. That has retired the consumer `fax`, and broken its coupons.
 pub(super) async fn start(node: impl Fn() -> Builder) -> (Cluster, Durable<Customer>, Durable<Coupon>) {
     let first = node().start().await.unwrap();
-    let (store, customers) = open(&first, stream().consumer("fax", fail)).await;
+    let customers = open(&first, stream().consumer("fax", fail)).await;
     let orders = [
         ("ada", "tea", 450),
         ("ada", "pot", 2_900),
@@ -121,26 +123,33 @@ pub(super) async fn start(node: impl Fn() -> Builder) -> (Cluster, Durable<Custo
     for (name, item, cents) in orders {
         customers.key(name).buy(item.to_owned(), cents).timeout(PATIENCE).await.unwrap();
     }
-    let coupons = store.spawn("coupons", |_: &str| OldCoupon::default()).unwrap();
+    let coupons = serve(&first, "coupons", |_: &str| OldCoupon::default()).unwrap();
     coupons.key("spring").issue().timeout(PATIENCE).await.unwrap();
     first.shutdown(PATIENCE).await;
 
     let second = node().start().await.unwrap();
-    let (store, customers) = open(&second, stream()).await;
+    let customers = open(&second, stream()).await;
     let coupons = Kind::new(|_| Coupon::default()).index("percent", |coupon: &Coupon| Some(coupon.percent));
-    (second, customers, store.spawn("coupons", coupons).unwrap())
+    let coupons = serve(&second, "coupons", coupons).unwrap();
+    (second, customers, coupons)
 }
 
-async fn open(cluster: &Cluster, orders: Stream<Order>) -> (Store, Durable<Customer>) {
-    let store = cluster.durable().founder("shop").shards(2).copies(1).open().await.unwrap();
-    store.stream("orders", orders.consumer("mail", |_| async { Ok::<(), String>(()) })).unwrap();
-    store.stream("audit", stream::<String>().limit(1_024)).unwrap();
-    store.stream("clicks", stream::<String>().limit(1_024).when_full(WhenFull::DropOldest)).unwrap();
+async fn open(cluster: &Cluster, orders: Stream<Order>) -> Durable<Customer> {
+    let store = cluster.open_store(Some("shop"), |store| store.shards(2).copies(1)).await.unwrap();
+    clusterluck::durable::names::EventStream::named("orders")
+        .declare(cluster.durable_service(), orders.consumer("mail", |_| async { Ok::<(), String>(()) }))
+        .unwrap();
+    clusterluck::durable::names::EventStream::named("audit")
+        .declare(cluster.durable_service(), stream::<String>().limit(1_024))
+        .unwrap();
+    clusterluck::durable::names::EventStream::named("clicks")
+        .declare(cluster.durable_service(), stream::<String>().limit(1_024).when_full(WhenFull::DropOldest))
+        .unwrap();
     let by_tier = |customer: &Customer| Some((customer.tier, customer.orders.len()));
     let customers =
-        store.spawn("customers", Kind::new(|_| Customer::default()).index("tier", by_tier)).unwrap();
+        serve(cluster, "customers", Kind::new(|_| Customer::default()).index("tier", by_tier)).unwrap();
     store.ready(PATIENCE).await.unwrap();
-    (store, customers)
+    customers
 }
 
 fn stream<E: DeserializeOwned + Serialize + Send + Sync + 'static>() -> Stream<E> {

@@ -25,7 +25,7 @@ pub(super) async fn commit_or_refuse_as_a_whole(place: &Place, node: &Node<'_>, 
     let replies = json!([{"version": version}, {"Ok": 3_000}, null, {"value": null, "version": 0}]);
     assert_eq!(first, json!({"committed": true, "replies": replies}));
     assert_eq!(data(&atomically(node, &parts, &["--idempotency-key", "7"]).await, true), first);
-    let stored = shop.durable().caller().registers::<Json>("flags").get("mode").await.unwrap();
+    let stored = shop.durable_store().registers::<Json>("flags").get("mode").await.unwrap();
     assert_eq!(stored.value().map(Json::as_str), Some("null"));
 
     let conflict = data(&atomically(node, &parts, &[]).await, false);
@@ -62,7 +62,7 @@ pub(super) async fn can_be_observed(
     let context = TraceContext::new([0x4b; 16], [0xb7; 8], 1);
     eventually("top shows transactions and their waits", async || {
         let calls = ["ada", "bob", "cy", "dan"].map(|key| customers.key(key).trace());
-        let transaction = shop.durable().caller().atomically(calls).timeout(PATIENCE);
+        let transaction = shop.durable_store().atomically(calls).timeout(PATIENCE);
         let traces = Trace::new(context, "").run(async { transaction.await }).await.unwrap().unwrap();
         assert_eq!(traces, vec![context.map(|context| context.to_string()); 4]);
         let series = line_of(&mut top, "top").await["series"].to_string();

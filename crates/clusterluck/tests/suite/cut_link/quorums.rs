@@ -10,13 +10,14 @@ use clusterluck::sim::{self, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, Cluster, client};
 
 use super::{Calls, assert_is_cut, cut};
+use crate::kinds::serve;
 
 /// Three nodes, each of which leads a shard.
 async fn stores(world: &World) -> sim::Result<Nodes<(Cluster, Store)>> {
     let service = |builder: Builder| async {
         let cluster = builder.start().await?;
-        let store = cluster.durable().founder("n1").shards(4).open().await?;
-        store.spawn("accounts", Account::new)?;
+        let store = cluster.open_store(Some("n1"), |store| store.shards(4)).await?;
+        serve(&cluster, "accounts", Account::new)?;
         Ok((cluster, store))
     };
     let nodes = world.start(3, service).await?;
@@ -47,7 +48,7 @@ fn no_durable_call_fails_while_a_link_is_cut() {
         let clients =
             world.start(1, |builder: client::Builder| async { Ok(builder.connect().await?) }).await?;
         let (before, calls) = (leaders(&nodes, "n3").await?, Calls::new());
-        calls.make(&nodes, |node, number| write(node.0.durable().caller(), number));
+        calls.make(&nodes, |node, number| write(node.0.durable_store(), number));
         let of_client = Calls::new();
         of_client.make(&clients, |client, number| write(client.durable_store().clone(), number));
         world.run_for(2 * SECOND).await;

@@ -9,6 +9,8 @@ use clusterluck::sim::{self, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, Cluster};
 use tokio::time::{Instant, sleep};
 
+use crate::kinds::serve;
+
 #[derive(Default, Serialize, Deserialize, Wire)]
 struct Worker(u64);
 
@@ -87,8 +89,8 @@ mod durable {
     async fn start(world: &World) -> sim::Result<Nodes<Client>> {
         let service = |builder: Builder| async {
             let cluster = builder.start().await?;
-            let store = cluster.durable().founder("n1").shards(1).open().await?;
-            store.spawn("workers", |_: &str| Worker(0))?;
+            let store = cluster.open_store(Some("n1"), |store| store.shards(1)).await?;
+            serve(&cluster, "workers", |_: &str| Worker(0))?;
             Ok((cluster, store))
         };
         world.start(3, service).await?;

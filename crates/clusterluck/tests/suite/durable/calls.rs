@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::notebook::Step::Write;
 use super::notebook::{App, Do, KIND, Notebook, Site, on_nodes, write};
 use super::one_seed::in_a_world;
+use crate::kinds::serve;
 
 /// The next release of [`Notebook`].
 #[derive(Default, Serialize, Deserialize)]
@@ -50,9 +51,9 @@ fn an_old_state_is_upgraded_and_a_newer_one_is_refused_and_kept() {
                 if !is_newer {
                     return App::start(builder, |kind| kind).await;
                 }
-                let cluster = builder.durable("n1").start().await?;
-                let store = cluster.durable().open().await?;
-                store.spawn(KIND, Kind::new(|_| Newer::default()).upgrade::<Notebook>())?;
+                let cluster = builder.start().await?;
+                let store = cluster.open_store(Some("n1"), |same| same).await?;
+                serve(&cluster, KIND, Kind::new(|_| Newer::default()).upgrade::<Notebook>())?;
                 Ok(App { notes: store.kind(KIND), cluster, store })
             }
         };
@@ -79,10 +80,12 @@ fn bad_names_and_messages_are_typed_errors() {
     on_nodes(1, |site| async move {
         site.on("n1", |app| async move {
             for kind in ["", "$mine", "a/b"] {
-                let refused = app.store.spawn(kind, |_: &str| Notebook::default()).unwrap_err();
+                // Only Python has a name that no constant has checked.
+                let refused =
+                    app.cluster.durable_service().declare(kind, Kind::<Notebook>::default()).unwrap_err();
                 assert_eq!(refused, SpawnError::Name { kind: kind.into() });
             }
-            let twice = app.store.spawn(KIND, |_: &str| Notebook::default()).unwrap_err();
+            let twice = serve(&app.cluster, KIND, |_: &str| Notebook::default()).unwrap_err();
             assert_eq!(twice, SpawnError::AlreadySpawned { kind: KIND.into() });
             assert!(matches!(app.key(&"k".repeat(256)).call(write("a")).await, Err(Error::Invalid { .. })));
             assert!(matches!(
@@ -95,7 +98,7 @@ fn bad_names_and_messages_are_typed_errors() {
             ));
             let unknown = app.store.kind::<Notebook>("other").key("k").call(write("a")).timeout(SECOND).await;
             assert!(matches!(unknown, Err(Error::UnknownKind { .. })), "{unknown:?}");
-            let shards = app.cluster.durable().shards(3).open().await.unwrap_err();
+            let shards = app.cluster.open_store(None, |store| store.shards(3)).await.unwrap_err();
             assert!(shards.to_string().contains("a power of two"), "{shards}");
         })
         .await?;

@@ -9,6 +9,7 @@ use clusterluck::sim::{SECOND, World};
 use super::notebook::Step::{Abort, Remind, Send, Sleep, Write};
 use super::notebook::{ABORTED, App, Do, KIND, Marks, Notebook, Site, with_kind};
 use super::one_seed::in_a_world;
+use crate::kinds::serve;
 
 /// Restarts every node that has died, as a supervisor would.
 async fn supervise(site: &Site, seconds: u32) {
@@ -154,10 +155,10 @@ fn a_fatal_reminder_is_held_back_if_the_kind_is_spawned_after_the_store_has_a_le
             let marks = shared.clone();
             async move {
                 let cluster = builder.start().await?;
-                let store = cluster.durable().shards(1).open().await?;
+                let store = cluster.open_store(None, |store| store.shards(1)).await?;
                 World::current().unwrap().run_for(SECOND / 3).await;
                 let kind = Kind::new(|_| Notebook::default()).resource(marks).resource("n1".to_owned());
-                Ok(App { notes: store.spawn(KIND, kind)?, cluster, store })
+                Ok(App { notes: serve(&cluster, KIND, kind)?, cluster, store })
             }
         };
         let site = Site::of(&world, world.start(1, service).await?).await?;

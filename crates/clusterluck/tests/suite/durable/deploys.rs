@@ -10,6 +10,7 @@ use clusterluck::sim::{self, SECOND, Simulation};
 
 use self::new::OrderMethods;
 use super::one_seed::in_a_world;
+use crate::kinds::serve;
 
 mod old {
     use super::*;
@@ -28,8 +29,8 @@ mod old {
     }
 
     pub(super) async fn build(builder: Builder) -> sim::Result<Store> {
-        let store = open(builder).await?;
-        store.spawn("orders", |_: &str| Order::default())?;
+        let (cluster, store) = open(builder).await?;
+        serve(&cluster, "orders", |_: &str| Order::default())?;
         Ok(store)
     }
 }
@@ -54,8 +55,10 @@ mod new {
     }
 
     pub(super) async fn build(builder: Builder) -> sim::Result<Store> {
-        let (store, orders) = (open(builder).await?, Kind::new(|_: &str| Order::default()));
-        store.spawn(
+        let (cluster, store) = open(builder).await?;
+        let orders = Kind::new(|_: &str| Order::default());
+        serve(
+            &cluster,
             "orders",
             orders.index("changes", |order: &Order| Some((order.changes, order.new_changes))),
         )?;
@@ -63,8 +66,8 @@ mod new {
     }
 }
 
-async fn open(builder: Builder) -> sim::Result<Store> {
-    Ok(builder.start().await?.durable().founder("n1").shards(2).open().await?)
+async fn open(builder: Builder) -> sim::Result<(Cluster, Store)> {
+    super::node::open(builder, durable::Settings::default().shards(2)).await
 }
 
 #[derive(Default)]

@@ -10,6 +10,7 @@ use clusterluck::sim::{self, Damage, Place, SECOND, Simulation, World};
 use super::notebook::Step::Write;
 use super::notebook::{App, Site, on_nodes};
 use super::one_seed::in_a_world;
+use crate::kinds::serve;
 
 const FOLDER: &str = "/data/durable";
 const STATE: &str = "/data/durable/state.redb";
@@ -247,8 +248,9 @@ fn the_only_replica_of_a_shard_is_never_given_up() {
     in_a_world(|world| async move {
         let service = |builder: Builder| async {
             let cluster = builder.start().await?;
-            let store = cluster.durable().founder("n1").shards(8).copies(1).open().await?;
-            let notes = store.spawn(super::notebook::KIND, |_: &str| super::notebook::Notebook::default())?;
+            let store = cluster.open_store(Some("n1"), |store| store.shards(8).copies(1)).await?;
+            let notes =
+                serve(&cluster, super::notebook::KIND, |_: &str| super::notebook::Notebook::default())?;
             Ok(App { cluster, store, notes })
         };
         let site = Site::of(&world, world.start(2, service).await?).await?;
@@ -269,7 +271,7 @@ fn a_single_node_that_has_lost_its_state_founds_no_new_store() {
         let service = |builder: Builder| async {
             let cluster = builder.start().await?;
             let has_state = storage::remove(Path::new(STATE)).is_ok();
-            let opened = cluster.durable().shards(1).open().await;
+            let opened = cluster.open_store(None, |store| store.shards(1)).await;
             assert_eq!(matches!(opened, Err(OpenError::Damaged { .. })), has_state, "{opened:?}");
             Ok((cluster, opened.err()))
         };

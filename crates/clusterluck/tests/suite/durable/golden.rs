@@ -13,6 +13,7 @@ use clusterluck::prelude::*;
 use clusterluck::sim::{self, SECOND, World};
 
 use super::one_seed::in_a_world;
+use crate::kinds::serve;
 
 #[derive(Default, Serialize, Deserialize, Wire)]
 struct Diary {
@@ -72,8 +73,8 @@ async fn check(world: World, prepare: fn(), sent_last: &'static [&'static str]) 
             prepare();
         }
         let cluster = builder.start().await?;
-        let store = cluster.durable().open().await?;
-        let diaries = store.spawn("diaries", |_: &str| Diary::default())?;
+        let store = cluster.open_store(None, |same| same).await?;
+        let diaries = serve(&cluster, "diaries", |_: &str| Diary::default())?;
         store.ready(30 * SECOND).await?;
         Ok((cluster, store, diaries))
     };

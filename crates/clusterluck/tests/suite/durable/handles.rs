@@ -13,6 +13,7 @@ use clusterluck::sim::{self, Nodes, SECOND, World};
 
 use super::backups::back_up;
 use super::one_seed::in_a_world;
+use crate::kinds::serve;
 
 #[derive(Default, Serialize, Deserialize, Wire)]
 struct Session {
@@ -51,9 +52,9 @@ impl Session {
 async fn sessions(world: &World) -> sim::Result<Nodes<(Cluster, Durable<Session>)>> {
     let service = |builder: Builder| async {
         let cluster = builder.start().await?;
-        let store = cluster.durable().shards(1).open().await?;
+        cluster.open_store(None, |store| store.shards(1)).await?;
         let sessions =
-            store.spawn("sessions", Kind::new(|_| Session::default()).idle(Duration::from_millis(200)))?;
+            serve(&cluster, "sessions", Kind::new(|_| Session::default()).idle(Duration::from_millis(200)))?;
         Ok((cluster, sessions))
     };
     world.start(1, service).await
@@ -117,7 +118,7 @@ fn a_clients_watch_scan_and_calls_survive_a_restore_with_other_shards() {
             }
             async {
                 let cluster = builder.start().await?;
-                Ok((cluster.durable().shards(2).open().await?, cluster))
+                Ok((cluster.open_store(None, |store| store.shards(2)).await?, cluster))
             }
         };
         let _nodes = world.start(1, service).await?;
@@ -126,8 +127,10 @@ fn a_clients_watch_scan_and_calls_survive_a_restore_with_other_shards() {
             .await?;
         let operator = world.clone();
         let test = move |client: Arc<Client>| async move {
-            let (flags, keys) =
-                (client.registers::<u64>("flags"), Vec::from_iter((0..600).map(|key| format!("{key:03}"))));
+            let (flags, keys) = (
+                client.durable_store().registers::<u64>("flags"),
+                Vec::from_iter((0..600).map(|key| format!("{key:03}"))),
+            );
             let mut writes = tokio::task::JoinSet::new();
             keys.iter().for_each(|key| drop(writes.spawn(flags.set(key, 0).into_future())));
             assert!(writes.join_all().await.iter().all(Result::is_ok));

@@ -10,6 +10,7 @@ use clusterluck::sim::{SECOND, World};
 use super::notebook::Step::{Bug, Hang, Remind, Send, Sleep, Write};
 use super::notebook::{App, Do, KIND, Notebook, on_nodes, with_kind, write};
 use super::one_seed::in_a_world;
+use crate::kinds::serve;
 
 #[test]
 fn a_turn_is_rolled_back_at_its_time_limit() {
@@ -140,9 +141,12 @@ fn a_kind_whose_reminders_all_hang_does_not_silence_another() {
     in_a_world(|world| async move {
         let service = |builder: clusterluck::Builder| async {
             let cluster = builder.start().await?;
-            let store = cluster.durable().shards(1).open().await?;
-            let healthy = store.spawn("healthy", |_: &str| Notebook::default())?;
-            Ok((App { notes: store.spawn(KIND, |_: &str| Notebook::default())?, cluster, store }, healthy))
+            let store = cluster.open_store(None, |store| store.shards(1)).await?;
+            let healthy = serve(&cluster, "healthy", |_: &str| Notebook::default())?;
+            Ok((
+                App { notes: serve(&cluster, KIND, |_: &str| Notebook::default())?, cluster, store },
+                healthy,
+            ))
         };
         let test = |node: Arc<(App, Durable<Notebook>)>| async move {
             let ((app, healthy), mut calls) = (&*node, tokio::task::JoinSet::new());

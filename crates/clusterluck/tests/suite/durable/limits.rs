@@ -9,6 +9,7 @@ use clusterluck::sim::SECOND;
 use super::notebook::Step::{Clear, Send, Write};
 use super::notebook::{App, Do, KIND, Notebook, Site, write};
 use super::one_seed::in_a_world;
+use crate::kinds::serve;
 
 #[tier::slow]
 #[test]
@@ -16,8 +17,8 @@ fn a_full_outbox_rejects_turns_that_send_and_loses_none_that_it_has_taken() {
     in_a_world(|world| async move {
         let service = |builder: Builder| async {
             let cluster = builder.start().await?;
-            let store = cluster.durable().founder("n1").shards(8).copies(1).open().await?;
-            Ok(App { notes: store.spawn(KIND, |_: &str| Notebook::default())?, cluster, store })
+            let store = cluster.open_store(Some("n1"), |store| store.shards(8).copies(1)).await?;
+            Ok(App { notes: serve(&cluster, KIND, |_: &str| Notebook::default())?, cluster, store })
         };
         let site = Site::of(&world, world.start(2, service).await?).await?;
         let mut keys = std::collections::BTreeMap::new();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use clusterluck::durable::{Settings, Store};
+use clusterluck::durable::{Service, Settings, Store};
 use clusterluck::sim;
 pub(super) use clusterluck::{Builder, Cluster};
 
@@ -10,8 +10,14 @@ use super::notebook::{App, Site};
 
 pub(super) async fn open(builder: Builder, settings: Settings) -> sim::Result<(Cluster, Store)> {
     let cluster = builder.start().await?;
-    let store = cluster.durable().settings(|_| settings).founder("n1").open().await?;
+    let store = cluster.open_store(Some("n1"), |_| settings).await?;
     Ok((cluster, store))
+}
+
+impl App {
+    pub(super) fn service(cluster: &Cluster) -> &Service {
+        cluster.durable_service()
+    }
 }
 
 impl Site {

@@ -13,6 +13,7 @@ use clusterluck::{Builder, Client};
 use super::notebook::Step::{Sleep, Write, WriteResource};
 use super::notebook::{App, Do, KIND, Notebook, Site, on_nodes, write};
 use super::one_seed::in_a_world;
+use crate::kinds::serve;
 
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
@@ -116,8 +117,11 @@ fn no_call_fails_or_waits_long_in_a_rolling_restart() {
             async move {
                 loop {
                     let (began, number) = (world.elapsed(), calls.fetch_add(1, Ordering::Relaxed));
-                    let written =
-                        client.registers::<u64>("numbers").set(&(number % 16).to_string(), number).await;
+                    let written = client
+                        .durable_store()
+                        .registers::<u64>("numbers")
+                        .set(&(number % 16).to_string(), number)
+                        .await;
                     world.always(
                         written.is_ok() && world.elapsed() - began < SECOND / 2,
                         "every call succeeds quickly",
@@ -213,13 +217,7 @@ fn serves_alone(without: Option<Rule>) -> bool {
         async move {
             let nodes = world.start(3, |builder: Builder| async { Ok(builder.start().await?) }).await?;
             let write = move |cluster: Arc<clusterluck::Cluster>| async move {
-                let store = cluster
-                    .durable()
-                    .founder("n1")
-                    .shards(1)
-                    .settings(|settings| settings.without(without))
-                    .open()
-                    .await?;
+                let store = cluster.open_store(Some("n1"), |store| store.shards(1).without(without)).await?;
                 sim::Result::Ok(store.registers::<u64>("numbers").set("a", 1).timeout(10 * SECOND).await)
             };
             match nodes.on("n1", write).await?? {
@@ -268,7 +266,7 @@ fn a_node_without_the_store_is_not_ready_while_a_member_that_may_have_it_is_down
         let nodes = world.start(2, |builder: Builder| async { Ok(builder.start().await?) }).await?;
         let is_ready = || {
             nodes.on("n2", |cluster| async move {
-                cluster.durable().founder("n1").open().await.unwrap();
+                cluster.open_store(Some("n1"), |same| same).await.unwrap();
                 tokio::time::sleep(3 * SECOND).await;
                 cluster.health().await.is_ready()
             })
@@ -285,7 +283,7 @@ fn a_shard_without_a_survivor_gives_out_no_version_again() {
     in_a_world(|world| async move {
         let service = |builder: Builder| async {
             let cluster = builder.start().await?;
-            let store = cluster.durable().founder("n1").shards(1).copies(1).open().await?;
+            let store = cluster.open_store(Some("n1"), |store| store.shards(1).copies(1)).await?;
             Ok(App { notes: store.kind(KIND), cluster, store })
         };
         let site = Site::of(&world, world.start(2, service).await?).await?;
@@ -305,8 +303,11 @@ fn a_shard_without_a_survivor_gives_out_no_version_again() {
 #[test]
 fn a_kind_that_other_nodes_lack_is_a_finding_and_is_served_by_the_node_that_has_it() {
     on_nodes(3, |site| async move {
-        site.on("n1", |app| async move { app.store.spawn("extra", |_: &str| Notebook::default()).map(drop) })
-            .await??;
+        site.on(
+            "n1",
+            |app| async move { serve(&app.cluster, "extra", |_: &str| Notebook::default()).map(drop) },
+        )
+        .await??;
         site.world.run_for(SECOND).await;
         let findings = site.findings("n2").await;
         assert!(findings.contains("kind-missing: the durable store lacks the kind `extra`"), "{findings}");
@@ -325,14 +326,15 @@ fn a_kind_that_other_nodes_lack_is_a_finding_and_is_served_by_the_node_that_has_
 fn a_declared_store_has_its_kinds_and_rejects_other_settings() {
     in_a_world(|world| async move {
         let service = |builder: Builder| async {
-            let builder = builder.durable_kind(KIND, |_: &str| Notebook::default());
-            let cluster = builder.durable_with("n1", |store| store.shards(2)).start().await?;
-            let refused = cluster.durable().shards(64).open().await.unwrap_err();
+            let cluster = builder.start().await?;
+            serve(&cluster, KIND, |_: &str| Notebook::default())?;
+            cluster.open_store(Some("n1"), |store| store.shards(2)).await?;
+            let refused = cluster.open_store(None, |store| store.shards(64)).await.unwrap_err();
             assert!(refused.to_string().contains("already open with 2 shards and 3 replicas"), "{refused}");
-            let archived = cluster.durable().settings(|store| store.archive(Archive::folder("late")));
-            let refused = archived.open().await.unwrap_err();
+            let archived = cluster.open_store(None, |store| store.archive(Archive::folder("late")));
+            let refused = archived.await.unwrap_err();
             assert!(refused.to_string().contains("already open without this archive"), "{refused}");
-            let store = cluster.durable().open().await?;
+            let store = cluster.open_store(None, |same| same).await?;
             Ok(App { notes: store.kind(KIND), cluster, store })
         };
         let site = Site::of(&world, world.start(1, service).await?).await?;
@@ -357,8 +359,8 @@ fn two_stores_are_a_finding_and_no_call_strays_into_the_other() {
                     drop,
                 )?;
             }
-            let store = cluster.durable().founder("n1").shards(1).copies(1).open().await?;
-            Ok(App { notes: store.spawn(KIND, |_: &str| Notebook::default())?, cluster, store })
+            let store = cluster.open_store(Some("n1"), |store| store.shards(1).copies(1)).await?;
+            Ok(App { notes: serve(&cluster, KIND, |_: &str| Notebook::default())?, cluster, store })
         };
         let site = Site::of(&world, world.start(1, service).await?).await?;
         let empty = site.on("n1", |app| async move { super::backups::back_up(&app.store).await }).await??;

@@ -13,7 +13,7 @@ fn a_condition_holds_for_one_writer_and_no_version_returns() {
         let clients =
             site.world.start(1, |builder: client::Builder| async { Ok(builder.connect().await?) }).await?;
         let test = |client: std::sync::Arc<clusterluck::Client>| async move {
-            let numbers = client.registers::<u64>("numbers");
+            let numbers = client.durable_store().registers::<u64>("numbers");
             assert_eq!(numbers.get("n").await?.version(), Version::ABSENT);
             let first = numbers.set("n", 1).if_absent().await?;
             assert_eq!(numbers.set("n", 2).if_absent().await, Err(Error::Conflict { current: first }));
@@ -24,7 +24,7 @@ fn a_condition_holds_for_one_writer_and_no_version_returns() {
             assert_eq!(read.value(), Some(if one.is_ok() { &3 } else { &4 }));
             assert!(matches!(numbers.remove("n").if_version(first).await, Err(Error::Conflict { .. })));
             assert!(matches!(
-                client.registers::<String>("numbers").get("n").await,
+                client.durable_store().registers::<String>("numbers").get("n").await,
                 Err(Error::UnreadableState { .. })
             ));
             numbers.remove("n").if_version(read.version()).await?;

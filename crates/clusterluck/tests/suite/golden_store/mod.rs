@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use clusterluck::durable::Error;
 use clusterluck::sim::{self, SECOND, Simulation, World};
+use clusterluck::workflow::names::Signal;
 use clusterluck::workflow::{self, Progress, Status};
 use tokio::time::sleep;
 
@@ -213,10 +214,10 @@ async fn check_runs(Shop { orders, .. }: &Shop) -> sim::Result {
 async fn finish_runs(Shop { orders, customers, provider, .. }: &Shop) -> sim::Result {
     provider.recover();
     orders.key("paused").retry().await?;
-    orders.key("waiting").signal("go", &2).await?;
+    orders.key("waiting").send(Signal::named("go"), &2).await?;
     let waiting = orders.list(Status::Waiting).take(9).await?;
     let (_, child) = waiting.iter().find(|(_, key)| key.starts_with("parent/")).unwrap();
-    orders.key(child).signal("go", &3).await?;
+    orders.key(child).send(Signal::named("go"), &3).await?;
     World::current().unwrap().set_clock_ahead("n1", DAY);
     sleep(60 * SECOND).await;
 

@@ -8,7 +8,10 @@ use std::time::Duration;
 use clusterluck::durable::{self, Batch, Durable, Log, Map, Store, Stream};
 use clusterluck::prelude::*;
 use clusterluck::sim::{self, SECOND};
+use clusterluck::workflow::names::Signal;
 use clusterluck::workflow::{self, Failure, Retry, Status, Step, Workflow, Workflows};
+
+use crate::kinds::serve;
 
 pub(super) struct Shop {
     _cluster: Cluster,
@@ -21,21 +24,23 @@ pub(super) struct Shop {
 impl Shop {
     pub(super) async fn start(builder: Builder, provider: Arc<Provider>) -> sim::Result<Self> {
         let cluster = builder.start().await?;
-        let store = cluster.durable().founder("n1").shards(4).open().await?;
+        let store = cluster.open_store(Some("n1"), |store| store.shards(4)).await?;
         let consumer = |name: &'static str| {
             let provider = Arc::clone(&provider);
             move |batch| std::future::ready(provider.export(name, batch))
         };
         let sales = Stream::new().consumer(CURRENT, consumer(CURRENT)).consumer(STALLED, consumer(STALLED));
-        store.stream("sales", sales)?;
+        clusterluck::durable::names::EventStream::named("sales").declare(cluster.durable_service(), sales)?;
         let kind = durable::Kind::new(|_: &str| Customer::default())
             .index("debt", |customer: &Customer| (customer.cents < 0).then_some(customer.cents));
-        let customers = store.spawn("customers", kind)?;
+        let customers = serve(&cluster, "customers", kind)?;
         let function = {
             let (store, provider) = (store.clone(), Arc::clone(&provider));
             move |wf, plan| order(wf, plan, store.clone(), Arc::clone(&provider))
         };
-        let orders = Workflows::spawn(&store, "orders", workflow::Kind::new(function).step_timeout(DAY))?;
+        let flow = workflow::names::Flow::named("orders");
+        flow.declare(cluster.durable_service(), workflow::Kind::new(function).step_timeout(DAY))?;
+        let orders = store.get(flow);
         store.ready(30 * SECOND).await?;
         Ok(Self { _cluster: cluster, store, customers, orders, provider })
     }
@@ -150,15 +155,15 @@ async fn order(wf: Workflow, plan: Plan, store: Store, provider: Arc<Provider>) 
     let added = match plan {
         Plan::Complete => 0,
         Plan::Fail => return Err(Failure::permanent("declined")),
-        Plan::AwaitSignal => wf.signal("go").await?,
+        Plan::AwaitSignal => wf.receive(Signal::named("go")).await?,
         Plan::SleepThenAwaitSignal => {
             wf.set_label("asleep");
             wf.sleep("night", DAY).await?;
-            wf.signal("go").await?
+            wf.receive(Signal::named("go")).await?
         }
         Plan::AwaitChild => wf.child("part", &Workflows::new(&store, "orders"), &Plan::AwaitSignal).await?,
         Plan::RefundIfCancelled => {
-            let cancelled = wf.signal::<u64>("go").await;
+            let cancelled = wf.receive(Signal::<u64>::named("go")).await;
             wf.step("refund", charge).uncancellable().await?;
             cancelled?
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use clusterluck::durable::Schedule;
 use clusterluck::sim::{self, SECOND, World};
 use clusterluck::workflow::Status;
+use clusterluck::workflow::names::Signal;
 use tokio::time::sleep;
 
 use super::files::{self, Files};
@@ -67,7 +68,7 @@ async fn start_runs(Shop { orders, .. }: &Shop) -> sim::Result {
     orders.key("cancelled").cancel().await?;
     orders.key("refunding").cancel().await?;
     orders.key("terminated").terminate().await?;
-    orders.key("sleeping").signal("go", &5).await?;
+    orders.key("sleeping").send(Signal::named("go"), &5).await?;
     sleep(20 * SECOND).await;
     for (key, _, status) in RUNS {
         assert_eq!(orders.key(key).describe().await?.status, status, "{key}");

@@ -6,6 +6,7 @@ use clusterluck::prelude::*;
 
 use super::{Counter, CounterAdd, CounterMethods, TooLittle};
 use crate::common::{SECOND, cookie, ring_of};
+use crate::kinds::serve;
 
 /// A macro, because the four kinds of address have different errors.
 macro_rules! exercise {
@@ -42,8 +43,9 @@ fn durable_addresses_have_the_methods_with_idempotency_keys() {
     use clusterluck::{client, sim};
 
     async fn node(builder: Builder) -> sim::Result<Durable<Counter>> {
-        let store = builder.start().await?.durable().founder("n1").shards(1).open().await?;
-        Ok(store.spawn("counters", Counter::new)?)
+        let cluster = builder.start().await?;
+        cluster.open_store(Some("n1"), |store| store.shards(1)).await?;
+        Ok(serve(&cluster, "counters", Counter::new)?)
     }
     async fn client(builder: client::Builder) -> sim::Result<Client> {
         Ok(builder.connect().await?)

@@ -66,7 +66,7 @@ async fn a_program_whose_open_has_failed_is_not_promised_a_retry() {
     node.locks(["a"]).await.unwrap_err();
     node.table::<u64>("numbers").open().await.unwrap_err();
     #[cfg(feature = "durable")]
-    node.durable().open().await.unwrap_err();
+    node.open_store(None, |same| same).await.unwrap_err();
     let mut findings = node.health().await.findings;
     findings.retain(|finding| finding.code == "cannot-open");
     assert_eq!(findings.len(), 2 + usize::from(cfg!(feature = "durable")), "{findings:?}");

@@ -19,6 +19,7 @@ use super::program::writer::DeskMethods as _;
 use super::program::{REMINDER_DELAY, reader, writer};
 use super::types::Case;
 use crate::builds::Site;
+use workflow::names::Signal;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Place {
@@ -122,7 +123,7 @@ async fn before_deploy(store: Store, nodes: Arc<Nodes>, place: Place, at: usize)
         Place::Input => drop(run.start(&(place, at, vec![item])).await?),
         Place::Signal => {
             run.start(&(place, at, Vec::new())).await?;
-            run.signal("item", &item).await?;
+            run.send(Signal::named("item"), &item).await?;
         }
         Place::Step | Place::RunResult => {
             run.start(&(place, at, Vec::new())).await?;
@@ -165,7 +166,7 @@ async fn after_deploy(store: Store, place: Place, at: usize) -> Read {
         }
         Place::Event => store.events(&key).next_stored().await?.map(|event| event.value),
         Place::Input | Place::Signal | Place::Step => {
-            run.signal("deployed", &()).await?;
+            run.send(Signal::named("deployed"), &()).await?;
             let Ok(result) = timeout(REMINDER_DELAY, run.result()).await else {
                 let summary = run.describe().await?;
                 bail!(summary.reason.or(summary.warning.map(|warning| warning.text)).context("it hangs")?);

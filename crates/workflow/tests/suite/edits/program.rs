@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use durable::macros::Wire;
+use durable::names::EventStream;
 use durable::{DurableAddr, DurableCx, Kind, Map, Store, Stream};
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
+use workflow::names::Signal;
 use workflow::{Failure, Run, Workflow, Workflows};
 
 use super::places::Place;
@@ -98,10 +100,10 @@ macro_rules! program {
                     }
                     _ => {}
                 }
-                wf.signal::<()>("deployed").await?;
+                wf.receive(Signal::<()>::named("deployed")).await?;
                 match items.pop() {
                     Some(item) => Ok(item),
-                    None => wf.signal("item").await,
+                    None => wf.receive(Signal::named("item")).await,
                 }
             }
 
@@ -113,12 +115,13 @@ macro_rules! program {
                 Arc::new(|app| {
                     let entry = |desk: &Desk| desk.indexed.map(|at| (at, Carrier::<false>::sample(at)));
                     for kind in $kinds {
-                        app.spawn(kind, Kind::default().index("items", entry))?;
+                        app.serve(kind, Kind::default().index("items", entry))?;
                     }
                     for at in 0..Case::current().samples.len() {
-                        app.stream(&Place::Event.key(at), Stream::<Item>::new())?;
+                        EventStream::named(Place::Event.key(at).leak())
+                            .declare(&app.member, Stream::<Item>::new())?;
                     }
-                    Workflows::spawn(app, "flows", workflow::Kind::new(flow))?;
+                    workflow::names::Flow::named("flows").declare(&app.member, workflow::Kind::new(flow))?;
                     Ok(())
                 })
             }

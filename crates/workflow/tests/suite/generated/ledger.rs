@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
 use workflow::Status;
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Ledger {
     pub(super) events: Vec<Event>,
     /// The latest belief of the run's function under the empty label, and of each child under its own.
@@ -14,7 +15,7 @@ pub(super) struct Ledger {
     pub(super) sagas: BTreeMap<String, BTreeSet<String>>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum Event {
     /// A label and its receipt, for a request with a new idempotency key.
     Effect(String, Receipt),
@@ -29,7 +30,7 @@ pub(super) enum Event {
     Cancelled,
     Resumed(Plan),
     /// The function or the operator has seen a promise broken.
-    Complaint(&'static str),
+    Complaint(#[serde(skip)] &'static str),
     /// For the reader of a report.
     Note(String),
 }
@@ -38,7 +39,7 @@ pub(super) enum Event {
 pub(super) type Receipt = usize;
 
 /// What the dry run of a resume has listed, without scopes.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Plan {
     pub(super) from: Status,
     pub(super) repeated: Vec<String>,
@@ -46,7 +47,7 @@ pub(super) struct Plan {
 }
 
 /// What one execution of a function has seen, by label.
-#[derive(Debug, Default, Clone)]
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(super) struct Belief {
     pub(super) begun: BTreeSet<String>,
     /// The effects that it has gone on with. Only a step or a signal has a receipt.

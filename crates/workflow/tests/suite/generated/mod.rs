@@ -20,7 +20,7 @@ use self::grammar::Grammar;
 use self::program::Group::*;
 use self::program::Leaf::{self, *};
 use self::program::Pairing::*;
-use self::simulation::check;
+use self::simulation::{check, check_frozen};
 
 #[derive(Clone, Copy)]
 struct Class {
@@ -232,4 +232,18 @@ fn operated_sagas_of_pairs_are_resumed_without_a_question() {
 fn operated_programs_are_right_with_the_journals_of_version_3() {
     let grammar = Grammar { has_items_in_blocks: true, ..OPERATED.grammar };
     check(Class { grammar, specials: &[Switched], begins_at_version_3: true, ..OPERATED });
+}
+
+#[tier::slow]
+#[test]
+fn frozen_programs_of_version_3_are_right_after_an_upgrade() {
+    let grammar = Grammar { has_items_in_blocks: true, ..OPERATED.grammar };
+    for seed in 0..3 {
+        check_frozen(Class { begins_at_version_3: true, ..ORDINARY }, "ordinary", seed);
+        check_frozen(
+            Class { grammar, specials: &[Switched], begins_at_version_3: true, figures: &[], ..OPERATED },
+            "operated",
+            seed,
+        );
+    }
 }

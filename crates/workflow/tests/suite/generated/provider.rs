@@ -12,6 +12,7 @@ use genserver::Cx;
 use serde::{Deserialize, Serialize};
 use sim::{SECOND, World};
 use worker::Worker;
+use workflow::names::Signal;
 use workflow::names::{Flow, Task};
 use workflow::{Failure, Operation, Workflow};
 
@@ -39,7 +40,7 @@ pub(super) struct Customer {
     pub(super) life: u64,
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Account {
     pub(super) ledger: Ledger,
     /// The key of the run. Further runs of its schedule do nothing.
@@ -97,6 +98,16 @@ impl Customer {
 }
 
 impl Provider {
+    pub(super) fn save(&self) -> serde_json::Value {
+        let (accounts, answers) = (self.accounts.lock().unwrap(), self.answers.lock().unwrap());
+        serde_json::to_value((Vec::from_iter(&*accounts), &*answers)).unwrap()
+    }
+
+    pub(super) fn load(saved: &serde_json::Value) -> Self {
+        let (accounts, answers) = <(Vec<(Customer, Account)>, _)>::deserialize(saved).unwrap();
+        Self { accounts: Mutex::new(BTreeMap::from_iter(accounts)), answers: Mutex::new(answers) }
+    }
+
     pub(super) fn with<T>(&self, customer: Customer, act: impl FnOnce(&mut Account) -> T) -> T {
         act(self.accounts.lock().unwrap().entry(customer).or_default())
     }
@@ -216,7 +227,8 @@ pub(super) async fn errand(wf: Workflow, request: Request) -> Result<(), Failure
 /// A run that passes on the requests which it gets as the signal `name`, or as its undo.
 pub(super) async fn mailbox(wf: Workflow, name: String) -> Result<(), Failure> {
     loop {
-        let [forward, undo] = [name.clone(), format!("undo {name}")].map(|name| Box::pin(wf.signal(name)));
+        let [forward, undo] = [name.clone(), format!("undo {name}")]
+            .map(|name| Box::pin(wf.receive(Signal::named(name.leak()))));
         let request = select(forward, undo).await.factor_first().0?;
         step(&wf, "work".to_owned(), request, 0).await?;
     }

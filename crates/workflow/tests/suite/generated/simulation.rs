@@ -17,6 +17,8 @@ use super::program::Program;
 use super::provider::{BOOKS, Customer, ERRANDS, MAILBOXES, Provider, REQUESTS, errand, mailbox, ms, worker};
 use super::{Class, Operating};
 use crate::builds::{Build, Site, empty_backup, shards};
+use crate::frozen::Frozen;
+use crate::one_seed::in_a_world;
 
 pub(super) fn check(class: Class) {
     let simulation = Simulation::new(move |world| simulate(world, class)).self_check(0).shrinking_runs(0);
@@ -51,9 +53,70 @@ async fn simulate(world: World, class: Class) -> sim::Result {
     let settings = shards(1).hold_version(class.begins_at_version_3);
     let backup = class.begins_at_version_3.then(|| empty_backup(3).into());
     let site = Site::start(&world, 1, (builds.next().unwrap(), settings), backup).await?;
-    let raised_at = [5, 2, u64::MAX][usize::try_from(world.seed() % 3)?];
+    let store = site.with(async |store| store).await;
+    let tenants = tenants(&world, &store, class, (&programs, &provider), &mut random);
+    operate(&site, class, tenants, builds, random).await
+}
+
+/// Checks the [frozen](crate::frozen) runs that a seed of this class has begun at version 3. The grammar must still draw their programs.
+pub(super) fn check_frozen(class: Class, name: &str, seed: u64) {
+    let name = format!("3-generated-{name}-{seed}");
+    let written = name.clone();
+    in_a_world(move |world| write_frozen(world, class, written.clone(), seed));
+    in_a_world(move |world| {
+        let frozen = Frozen::<(serde_json::Value, Vec<Vec<Life>>, Vec<String>)>::read(&name);
+        async move {
+            let (provider, lives, texts) = &frozen.outside;
+            let mut random = Random::new(seed);
+            let programs = programs(class, class.tenants * 4, &mut random);
+            assert_eq!(
+                Vec::from_iter(programs.iter().map(ToString::to_string)),
+                *texts,
+                "the grammar has changed"
+            );
+            let provider = Arc::new(Provider::load(provider));
+            let mut builds = class.builds.chars().map(|letter| build(letter, class, &programs, &provider));
+            let site = frozen.restore(&world, builds.next().unwrap()).await?;
+            let store = site.with(async |store| store).await;
+            let class = Class { begins_at_version_3: false, ..class };
+            let mut tenants = tenants(&world, &store, class, (&programs, &provider), &mut random);
+            for (tenant, lives) in tenants.iter_mut().zip(lives) {
+                tenant.take_over(lives);
+            }
+            operate(&site, class, tenants, builds, random).await
+        }
+    });
+}
+
+async fn write_frozen(world: World, class: Class, name: String, seed: u64) -> sim::Result {
+    let mut random = Random::new(seed);
+    let programs = programs(class, class.tenants * 4, &mut random);
+    let provider = Arc::<Provider>::default();
+    let site = Site::held_at(3, &world, 1, build('A', class, &programs, &provider)).await?;
     let store = site.with(async |store| store).await;
     let mut tenants = tenants(&world, &store, class, (&programs, &provider), &mut random);
+    for _ in 0..=seed % 3 * 2 {
+        let attend =
+            async move |_| try_join_all(tenants.iter_mut().map(Tenant::attend)).await.map(|_| tenants);
+        tenants = site.with(attend).await?;
+        world.run_for(SECOND).await;
+    }
+    let lives = Vec::from_iter(tenants.iter().map(Tenant::lives));
+    let texts = Vec::from_iter(programs.iter().map(ToString::to_string));
+    site.freeze(&name, || (provider.save(), lives, texts)).await;
+    Ok(())
+}
+
+/// Restarts the node with each of `builds`, and judges the runs until all are at rest.
+async fn operate(
+    site: &Site,
+    class: Class,
+    mut tenants: Vec<Tenant>,
+    mut builds: impl Iterator<Item = Build>,
+    mut random: Random,
+) -> sim::Result {
+    let world = &site.world;
+    let raised_at = [5, 2, u64::MAX][usize::try_from(world.seed() % 3)?];
     for figure in class.figures {
         world.sometimes(false, figure);
     }

@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
+use workflow::names::Signal;
 use workflow::names::{Flow, Queue};
 use workflow::{Failure, Operation, Workflow};
 
@@ -74,10 +75,10 @@ impl<'a> Place<'a> {
             Leaf::Start => self.start().await,
             Leaf::SendTo => self.send().await,
             Leaf::Sleep => wf.sleep(name, ms(300 + self.node.seed % 2_200)).await,
-            Leaf::Signal => wf.signal(name).await,
+            Leaf::Signal => wf.receive(Signal::named(name.leak())).await,
             Leaf::Payment => {
                 self.step("").await?;
-                let receipt: Receipt = wf.signal(confirmation(&label)).await?;
+                let receipt: Receipt = wf.receive(Signal::named(confirmation(&label).leak())).await?;
                 self.execution.believe(|belief| _ = belief.results.insert((label, Some(receipt))));
                 Ok(())
             }
@@ -147,7 +148,7 @@ impl<'a> Place<'a> {
                 return Ok(());
             }
         }
-        wf.signal::<()>(self.name("")).await?;
+        wf.receive(Signal::<()>::named(self.name("").leak())).await?;
         provider.with(customer, |account| account.transfers.insert(label));
         if self.node.seed.is_multiple_of(2) { Err("the verdict is no".into()) } else { Ok(()) }
     }
@@ -223,7 +224,7 @@ impl<'a> Place<'a> {
         let labels = vec![self.label("")];
         let send = |name: String, request: Request| {
             let mailbox = wf.get(MAILBOXES).key(customer.key(&labels[0]));
-            async move { wf.send(name, &mailbox, &request).await }.boxed()
+            async move { wf.send_to(&mailbox, Signal::named(name.leak()), &request).await }.boxed()
         };
         // The sender would not learn of a failure.
         let undo =

@@ -10,6 +10,7 @@ use netkernel::host;
 use sim::{Random, SECOND};
 use tokio::sync::Semaphore;
 use workflow::Failure;
+use workflow::names::Signal;
 
 use super::{Execution, Place};
 use crate::generated::program::Leaf;
@@ -57,7 +58,7 @@ impl Place<'_> {
                 let late = async {
                     self.act(name("poll"), Vec::new(), 50).await.and(wf.sleep(name("late"), ms(1_500)).await)
                 };
-                let shipped = wf.signal(name("")).map(|got| got.map(|()| "ship"));
+                let shipped = wf.receive(Signal::named(name("").leak())).map(|got| got.map(|()| "ship"));
                 self.step(race(shipped.boxed(), late.map(|late| late.map(|()| "refund")).boxed()).await?)
                     .await
             }
@@ -109,7 +110,9 @@ impl Place<'_> {
                 .await
             }
             Leaf::TokioTimeout => {
-                tokio::time::timeout(SECOND, wf.signal::<()>(name("never"))).await.ok();
+                tokio::time::timeout(SECOND, wf.receive(Signal::<()>::named(name("never").leak())))
+                    .await
+                    .ok();
                 self.step("").await
             }
             _ => self.hash_map(leaf).await,

@@ -9,7 +9,7 @@ use workflow::{Action, Filter, Selection, Tally};
 
 use super::answers::Answers;
 use super::{Operator, State};
-use crate::generated::case::Case;
+use crate::generated::case::{Case, Life};
 use crate::generated::grammar::COMMON_STEPS;
 use crate::generated::ledger::Event;
 use crate::generated::{Class, Operating, oracle};
@@ -45,6 +45,29 @@ impl Tenant {
             operator.commands = u32::from(random.one_in(2));
         }
         Self { prefix, operators, random, plans_repair, repair: None }
+    }
+
+    /// Starts the runs, or sends their signals. It gives no command.
+    pub(crate) async fn attend(&mut self) -> sim::Result {
+        for operator in &mut self.operators {
+            match std::mem::replace(&mut operator.state, State::Watching) {
+                State::Unstarted => operator.case.start().await?,
+                _ => operator.case.attend().await,
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn lives(&self) -> Vec<Life> {
+        self.operators.iter().map(|operator| operator.case.life.clone()).collect()
+    }
+
+    /// Watches runs that have already started.
+    pub(crate) fn take_over(&mut self, lives: &[Life]) {
+        for (operator, life) in self.operators.iter_mut().zip(lives) {
+            operator.case.life = life.clone();
+            operator.state = State::Watching;
+        }
     }
 
     pub(crate) fn is_done(&self) -> bool {
