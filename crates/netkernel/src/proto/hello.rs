@@ -87,7 +87,7 @@ pub(crate) fn goaway(all_answered: bool) -> Vec<u8> {
     encode(&(Goaway::Closing, all_answered))
 }
 
-/// Whether the sender of a GOAWAY has answered all calls that it has begun, which nodes of 0.1.0 do not say. `None`: it is malformed.
+/// Whether the sender of a GOAWAY has answered all calls that it has begun. `None`: it is malformed.
 pub(crate) fn all_answered(goaway: &[u8]) -> Option<bool> {
     let (_, rest) = postcard::take_from_bytes::<Goaway>(goaway).ok()?;
     Some(rest.first() == Some(&1))

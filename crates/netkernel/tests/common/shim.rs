@@ -254,6 +254,24 @@ impl Shim {
         (Self { channel }, welcome.session)
     }
 
+    /// The release that a node names to a dialer.
+    pub(crate) async fn release_of_acceptor(network: &MemoryNetwork, to: &TestNode) -> String {
+        let connection = network.host("peer").connect(&to.address()).await.unwrap();
+        let noise = Noise::new(&cookie(false));
+        let (_, welcome) = noise.client(connection, Self::hello("peer", 1)).await.unwrap();
+        postcard::from_bytes::<(Welcome, String)>(&welcome).unwrap().1
+    }
+
+    /// The release that the next dialer names.
+    pub(crate) async fn release_of_dialer(listener: &mut dyn Listener, name: &str) -> String {
+        let connection = listener.accept().await.unwrap();
+        let mut welcome = Self::hello(name, 1);
+        put_varint(&mut welcome, 1);
+        let noise = Noise::new(&cookie(false));
+        let (_, hello) = noise.server(connection, welcome, &|| {}).await.unwrap();
+        postcard::from_bytes::<(Hello, String)>(&hello).unwrap().1
+    }
+
     /// The accepting end of a handshake, up to READY, with whoever connects.
     pub(crate) async fn accepted(listener: &mut dyn Listener, name: &str, session: u64) -> Self {
         let connection = listener.accept().await.unwrap();

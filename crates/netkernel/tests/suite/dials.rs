@@ -98,6 +98,28 @@ async fn a_dial_beside_a_dead_session_makes_another() {
     drop(dead);
 }
 
+/// The shim, like release 0.1.6, sends no release.
+#[tokio::test(start_paused = true)]
+async fn both_ends_name_their_release_and_accept_a_peer_that_names_none() {
+    let network = MemoryNetwork::new();
+    let a = node(&network, "a").await;
+    let mut listener = network.host("z").bind(&"z:0".parse().unwrap()).await.unwrap();
+    let address = listener.local_address();
+    let (_, of_dialer) =
+        tokio::join!(a.kernel.dial(&address, None, SECOND), Shim::release_of_dialer(&mut *listener, "z"));
+    let of_acceptor = Shim::release_of_acceptor(&network, &a).await;
+    assert_eq!([of_dialer, of_acceptor], [env!("CARGO_PKG_VERSION"); 2]);
+
+    let b = node(&network, "b").await;
+    let mut listener = network.host("y").bind(&"y:0".parse().unwrap()).await.unwrap();
+    let address = listener.local_address();
+    let (dialed, _acceptor) =
+        tokio::join!(b.kernel.dial(&address, None, SECOND), Shim::accepted(&mut *listener, "y", 1));
+    dialed.unwrap();
+    let _dialer = Shim::connect(&network, &b, "x").await;
+    assert_eq!([b.kernel.is_connected(&id("x")), b.kernel.is_connected(&id("y"))], [true; 2]);
+}
+
 /// Counts the connections that are dialed.
 #[derive(Debug, Clone)]
 struct Counted(MemoryHost, Arc<AtomicU64>);

@@ -69,7 +69,7 @@ impl Hop {
     }
 }
 
-/// The answer of a relay or target that has not passed a message on. A release without relays answers the same.
+/// The answer of a relay or target that has not passed a message on.
 pub const NO_ROUTE: Refusal = Refusal::NoProc;
 
 /// What the target answers if the layer has not replied.
@@ -145,7 +145,7 @@ mod tests {
             let passed = refusal_at_relay(refusal_at_target(refusal.clone().into()).into());
             assert_eq!(at_origin(passed), refusal.into());
         }
-        // A relay or a target of an earlier release.
+        // The relay or the target has not passed it on.
         assert_eq!(at_origin(refusal_at_relay(Refusal::NoProc.into())), no_route);
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::proto::roster::OwnRecord;
 
-/// The first byte of an own record's extension. Releases before 0.1.5 pass it on without reading it.
+/// The first byte of an own record's extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mark {
     /// This incarnation has stopped gracefully. Unlike a goodbye, the record reaches members that start later.
