@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::keeper::{Input, Keeper, locked};
 use crate::proto::{Answer, Keys, Request, State, TICK};
-use crate::wire::{Ask, AskSigned, Fetch, Reply, Saved, What, prefix, server_name};
+use crate::wire::{Ask, Fetch, Reply, What, prefix, server_name};
 
 /// Requests of other members, until they are answered.
 #[derive(Default)]
@@ -42,17 +42,11 @@ struct Open {
     /// The total size of the states in the answers.
     bytes: usize,
     until: Instant,
-    takes_signatures: bool,
 }
 
 impl Incoming {
     /// Accepts a batch of requests. Returns one input of the machine for each, with the slot for its answer.
-    pub(crate) fn open(
-        &mut self,
-        ask: Ask,
-        takes_signatures: bool,
-        reply: ReplyTo<Vec<Option<Reply>>>,
-    ) -> Vec<Input> {
+    pub(crate) fn open(&mut self, ask: Ask, reply: ReplyTo<Vec<Option<Reply>>>) -> Vec<Input> {
         let Ask { from, requests } = ask;
         self.next += 1;
         // A request for a list is answered when both nodes have the same placement. No other request waits longer than a tick,
@@ -60,7 +54,7 @@ impl Incoming {
         let is_patient = requests.iter().any(|request| matches!(request, Request::ListKeys { .. }));
         let until = Instant::now() + if is_patient { LISTS_WITHIN } else { TICK };
         let answers = requests.iter().map(|_| None).collect();
-        let open = Open { reply, answers, unanswered: requests.len(), bytes: 0, until, takes_signatures };
+        let open = Open { reply, answers, unanswered: requests.len(), bytes: 0, until };
         self.asks.insert(self.next, open);
         let ask = self.next;
         let input =
@@ -71,10 +65,6 @@ impl Incoming {
     pub(crate) fn answer(&mut self, ReplyAt { ask, nth }: ReplyAt, answer: Answer) {
         // A member whose request has timed out retries it.
         let Some(open) = self.asks.get_mut(&ask) else { return };
-        let answer = match answer {
-            Answer::State(state) if !open.takes_signatures => Answer::State(Saved::without_signature(&state)),
-            answer => answer,
-        };
         open.answers[nth] = Some(match answer {
             Answer::State(state) if open.bytes + state.len() > (STATES_KIB as usize) << 10 => {
                 self.next += 1;
@@ -185,13 +175,7 @@ impl Asking {
         // A list has no states, and may be answered late.
         let is_list = matches!(ask.requests[..], [Request::ListKeys { .. }]);
         let room = self.room.acquire_many(if is_list { 0 } else { STATES_KIB }).await;
-        let signed = AskSigned(ask);
-        let replies = match self.call(&signed).await {
-            Err(CallError::Unsupported { .. }) => self.call(&signed.0).await,
-            replies => replies,
-        };
-        let AskSigned(ask) = signed;
-        let mut replies = match replies {
+        let mut replies = match self.call(&ask).await {
             Ok(replies) => replies,
             // A member without any kind of keyed servers has no keys.
             Err(CallError::NoProc { .. }) => {

@@ -80,23 +80,11 @@ pub(crate) struct Ask {
 
 impl Wire for Ask {
     const TAG: &'static str = "ask";
+    const VERSION: u16 = 2;
 }
 
 impl Call for Ask {
     /// In the order of the requests. `None` asks for a retry.
-    type Reply = Vec<Option<Reply>>;
-}
-
-/// The same from a member that reads the signatures of states, which releases before 0.1.5 reject.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct AskSigned(pub(crate) Ask);
-
-impl Wire for AskSigned {
-    const TAG: &'static str = "ask";
-    const VERSION: u16 = 2;
-}
-
-impl Call for AskSigned {
     type Reply = Vec<Option<Reply>>;
 }
 
@@ -162,11 +150,6 @@ impl Saved {
     pub(crate) fn read(state: &[u8]) -> Option<(Self, Signature)> {
         let (saved, signature) = postcard::take_from_bytes(state).ok()?;
         Some((saved, Signature::from_bytes(signature)))
-    }
-
-    pub(crate) fn without_signature(state: &State) -> State {
-        let signature = Self::read(state).map_or(0, |(_, signature)| signature.as_bytes().len());
-        state.slice(..state.len() - signature)
     }
 }
 

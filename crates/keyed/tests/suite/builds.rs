@@ -1,18 +1,11 @@
 //! Members whose builds have different types for a state and its messages, under one tag and version.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-use genserver::{
-    Config, Cx, Executed, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, System, Wire,
-};
-use keyed::{KeyAddr, Servers};
-use netkernel::{Dispatch, MemoryNetwork, Net, Peer, Refusal, Responder, Role, ServerName};
+use genserver::{Cx, Executed, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Request, Routes, Wire};
+use keyed::KeyAddr;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::list::List;
-use crate::nodes::{Node, emptied, id, kernel, nodes, place};
+use crate::nodes::{Node, emptied, nodes, place};
 
 trait Number: Serialize + DeserializeOwned + Default + ToString + Send + Sync + 'static {}
 impl Number for u32 {}
@@ -88,43 +81,4 @@ async fn a_state_that_moves_keeps_its_value_or_waits_for_a_build_that_it_fits() 
     assert!(error.to_string().contains("written as `i64` and read as `u32`"), "{error}");
     move_all(a, b).await;
     assert_eq!(new.call(Gauge(0)).await.unwrap(), "-1");
-}
-
-/// A member that has no route for version 2 of `ask`, as in release 0.1.4.
-struct Earlier(Servers);
-
-impl Dispatch for Earlier {
-    fn cast(&self, _: &Arc<Peer>, _: &ServerName, _: Bytes) -> Result<(), Refusal> {
-        Err(Refusal::NoProc)
-    }
-
-    fn call(&self, from: &Arc<Peer>, server: &ServerName, body: Bytes, responder: Responder) {
-        const ASK: &[u8] = b"\x02\0\0\x01\0\x03ask";
-        let body = match body.strip_prefix(ASK) {
-            Some([2, rest @ ..]) => [ASK, &[99], rest].concat().into(),
-            _ => body,
-        };
-        self.0.call(from, server, body, responder);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_state_moves_without_its_signature_under_the_first_version_of_the_request() {
-    let network = MemoryNetwork::new();
-    let kernel = kernel(&network, "a", Role::Node).await;
-    let servers = Servers::new(System::new(Arc::new(kernel.clone()), Config::default()), 1);
-    kernel.serve(Arc::new(Earlier(servers.clone())));
-    let a = Node { lists: servers.spawn("lists", |_: &str| List::default()).unwrap(), kernel, servers };
-    let b = Node::start(&network, "b", |_: &str| List::default()).await;
-    a.kernel.connect(&id("b"), &b.kernel.local().address);
-    b.kernel.connect(&id("a"), &a.kernel.local().address);
-    let (old, new) = (gauge::<u32>(&a), gauge::<i64>(&b));
-    place(&a, &[&a, &b]);
-    old.call(Gauge(90)).await.unwrap();
-    move_all(&a, &b).await;
-    assert_eq!(
-        new.call(Gauge(0)).await.unwrap(),
-        "45",
-        "release 0.1.4 would reject a state with a signature"
-    );
 }
