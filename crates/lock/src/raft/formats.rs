@@ -24,7 +24,7 @@ pub(crate) enum RaftMessage {
     Elect { ballot: Ballot, last: Option<Position> },
     /// A snapshot, for a voter that needs entries which were purged.
     Install { ballot: Ballot, snapshot: Snapshot },
-    /// Asks whether a vote would be granted. Release e3d65fa rejects this and the following messages.
+    /// Asks whether a vote would be granted.
     PreVote { ballot: Ballot, last: Option<Position> },
     /// Asks for a vote on behalf of the leader, whose lease therefore does not count.
     Succeed { ballot: Ballot, last: Option<Position> },
@@ -99,11 +99,6 @@ pub(crate) struct Snapshot {
 }
 
 impl RaftMessage {
-    /// A vote request for term 0. Every release rejects it, and answers with its vote and the end of its log.
-    pub(super) fn poll() -> Self {
-        Self::Elect { ballot: Ballot { term: 0, voter: 0, won: false }, last: None }
-    }
-
     /// The request, or else the snapshot that this message carries.
     pub(super) fn into_request(self) -> Result<Request, Box<(Vote, consensus::Snapshot<Bytes>)>> {
         let vote = |ballot: Ballot, last: Option<Position>, hand_over| Request::Vote {

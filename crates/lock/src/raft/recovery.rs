@@ -210,7 +210,7 @@ impl Remains {
             None => named.iter().flatten().cloned().collect(),
         };
         if let Some(node) = voters.intersection(&without_locks).next() {
-            let why = "it is a voter whose locks are not open, or it runs an older release".to_owned();
+            let why = "it is a voter whose locks are not open".to_owned();
             return Err(RecoverError::Absent { node: node.clone(), why });
         }
         remains.lease_ms = remains.lease_ms.max(remains.highest(|report| report.lease_ms)).min(LEASE_MS_MAX);
