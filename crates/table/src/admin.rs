@@ -52,7 +52,7 @@ impl<T: Send + 'static> Table<T> {
     ///
     /// # Errors
     ///
-    /// [`AdminError`]. It needs more than half of the members, and no reachable member may run an earlier release.
+    /// [`AdminError`]. It needs more than half of the members, and no reachable member may run a program without tables.
     /// After [`AdminError::Unconfirmed`] or [`AdminError::Store`] the drop may still take effect, at any later time: stop
     /// writing, and repeat it. If a node has opened the table again meanwhile, the repeated drop deletes that new table.
     ///
@@ -110,7 +110,7 @@ impl<T: Send + 'static> Table<T> {
     ///
     /// # Errors
     ///
-    /// [`AdminError`] if a member does not answer, has not opened the table, or runs an earlier release. The table keeps working
+    /// [`AdminError`] if a member does not answer, or has not opened the table. The table keeps working
     /// with the factor that it has reached. Call this again to continue.
     ///
     /// # Cancel safety
@@ -234,7 +234,7 @@ impl Raw {
         let (members, synced) = (self.members(), self.catalog.sync().await?);
         let error = |node: &NodeId| -> Option<&CallError> { synced.get(node)?.as_ref().err() };
         match members.iter().find(|node| error(node).is_some_and(lacks_catalog)) {
-            Some(node) => Err(AdminError::EarlierRelease { node: node.clone() }),
+            Some(node) => Err(AdminError::NoTables { node: node.clone() }),
             None => Ok((members, synced)),
         }
     }

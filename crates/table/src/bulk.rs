@@ -15,7 +15,7 @@ use crate::table::Table;
 impl<T: Send + 'static> Table<T> {
     /// Reads about 256 KiB of the table at a quorum, without decoding its values.
     ///
-    /// Each value includes the signature of its type, so that a changed type never misreads it. Releases before 0.1.5 cannot read such bytes.
+    /// Each value includes the signature of its type, so that a changed type never misreads it.
     ///
     /// Begin with `None`, and continue with the page's `next` until that is `None`. Keys are ordered by [partition](Key::partition),
     /// row and field. The pages are no snapshot: a key that is written meanwhile has either its old or its new state.

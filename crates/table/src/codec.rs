@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use genserver::signature::Signature;
-use genserver::{System, Wire, cbor};
+use genserver::{System, Wire};
 use serde::de::{Error as _, IgnoredAny};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -35,7 +35,7 @@ pub(crate) fn upgrading<Old: Wire + Into<T>, T>(
     value: &[u8],
     signature: &[u8],
 ) -> Result<T, String> {
-    let signature = match (signature, cbor::in_body(value)) {
+    let signature = match (signature, values::body::in_body(value)) {
         // Only a signed value is searched for the unknown fields of its flattened and tagged parts.
         ([], Some(_)) => Signature::of_type::<Old>(),
         _ => Signature::from_bytes(signature),

@@ -76,14 +76,6 @@ impl Definition {
         };
         ServerName::system(&name).expect("the name and the tag are short")
     }
-
-    /// The settings as the first releases read them, from a file or from a peer. Those releases know no generations, so they
-    /// are shown another type, and fail to open the table with a message that quotes it.
-    pub(crate) fn for_first_releases(&self) -> Settings {
-        let Settings { tag, copies } = &self.settings;
-        let note = if self.generation > 0 { " (the table was dropped: upgrade this node)" } else { "" };
-        Settings { tag: format!("{tag}{note}"), copies: *copies }
-    }
 }
 
 /// With a table's name and the numbers, it fits into a server's name.

@@ -172,8 +172,8 @@ impl TableError {
 #[non_exhaustive]
 pub enum AdminError {
     /// A member would ignore the change. Nothing was changed.
-    #[error("node `{node}` runs an earlier release, or a program without tables: upgrade it first")]
-    EarlierRelease {
+    #[error("node `{node}` runs a program without tables, and would ignore the change")]
+    NoTables {
         /// The member.
         node: NodeId,
     },

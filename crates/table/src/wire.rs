@@ -37,13 +37,13 @@ pub(crate) enum Call {
     Watch(Watch),
     /// Buffer this part until a message refers to it. The reply is empty.
     Part(Part),
-    /// Which partitions are empty on this node? The reply is [`Empty`]. The first releases reject it.
+    /// Which partitions are empty on this node? The reply is [`Empty`].
     Empty,
-    /// How many replicas have yet to sync? The reply is [`Progress`]. The first releases reject it.
+    /// How many replicas have yet to sync? The reply is [`Progress`].
     Progress,
 }
 
-/// Follows a [`Call::Request`] in the same body. The first releases ignore it, and execute the whole request.
+/// Follows a [`Call::Request`] in the same body.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Trailer(pub(crate) Stage);
 
@@ -116,12 +116,12 @@ pub(crate) struct Opened {
 }
 
 /// The server that lists a node's open tables. If the body is a table's name, the list is empty, and is followed by whether the
-/// node has opened that table or has its file. The first releases ignore the body.
+/// node has opened that table or has its file.
 pub(crate) fn overview() -> ServerName {
     ServerName::system("tables").expect("a well-formed name")
 }
 
-/// The server for catalog syncs. The first releases have no such server.
+/// The server for catalog syncs.
 pub(crate) fn catalog() -> ServerName {
     ServerName::system("table-catalog").expect("a well-formed name")
 }

@@ -17,10 +17,10 @@ impl Absence {
     /// Asks these nodes whether they have the table, unless a query is in flight.
     pub(super) fn ask(&mut self, raw: &Raw, nodes: BTreeSet<&NodeId>) {
         let Some(net) = raw.system.net().filter(|_| self.0.is_none() && !nodes.is_empty()) else { return };
-        let (nodes, name): (Vec<NodeId>, _) = (nodes.into_iter().cloned().collect(), raw.name.clone());
-        let replies = net.multicall(&nodes, &overview(), &Bytes::from(name.clone()), ANSWERED_WITHIN);
+        let nodes: Vec<NodeId> = nodes.into_iter().cloned().collect();
+        let replies = net.multicall(&nodes, &overview(), &Bytes::from(raw.name.clone()), ANSWERED_WITHIN);
         self.0 = Some(Box::pin(async move {
-            let absent = replies.await.into_iter().filter(|(_, reply)| is_absent(&name, reply));
+            let absent = replies.await.into_iter().filter(|(_, reply)| is_absent(reply));
             absent.map(|(node, _)| node).collect()
         }));
     }
@@ -34,10 +34,8 @@ impl Absence {
     }
 }
 
-fn is_absent(name: &str, reply: &Result<Bytes, CallError>) -> bool {
+fn is_absent(reply: &Result<Bytes, CallError>) -> bool {
     match reply.as_ref().map(|reply| postcard::take_from_bytes::<Vec<Opened>>(reply)) {
-        // The first releases report only their open tables.
-        Ok(Ok((open, []))) => open.iter().all(|opened| opened.name != name),
         Ok(Ok((_, has_table))) => postcard::from_bytes(has_table) == Ok(false),
         Ok(Err(_)) => false,
         // A program without tables has no such server.

@@ -53,7 +53,7 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
-    /// Exact for a local caller. A remote caller of the first releases does not write in stages, and gets this much.
+    /// Exact for a local caller. A remote caller may have stopped waiting without its cancellation having arrived.
     pub(super) fn is_awaited(&self) -> bool {
         match &self.reply {
             Reply::Local(reply) => !reply.is_closed(),

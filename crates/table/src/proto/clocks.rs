@@ -186,8 +186,7 @@ fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The partition number of the entries about clocks in `Compare` and `Seen`. The messages of wire V1 cannot grow, and the first
-/// releases ignore a partition that does not exist.
+/// The partition number of the entries about clocks in `Compare` and `Seen`. No partition has it.
 pub(super) const CLOCK: u16 = u16::MAX;
 /// More than clocks drift, and more than a TTL loses or gains in transit.
 const TOLERANCE_MS: u64 = 60_000;

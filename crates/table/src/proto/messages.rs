@@ -170,7 +170,6 @@ pub struct Piece {
     /// Whether that replica has not synced with all replicas itself.
     pub(super) is_behind: bool,
     /// The replica set in which it served reads immediately before the current one, or only itself if it no longer knows that set.
-    /// The first releases name the nodes that have left the set within a minute.
     pub(super) former: Vec<NodeId>,
     /// The source's time.
     pub(super) now_ms: u64,

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use netkernel::{Dispatch, MemoryNetwork, Net, Peer, Refusal, Responder, ServerName};
+use netkernel::{Dispatch, MemoryNetwork, Peer, Refusal, Responder, ServerName};
 use table::proto::Failure;
-use table::{AdminError, Copies, DiskStore, OpenError, Settings, Store, Table, TableError, Tables};
+use table::{AdminError, Copies, OpenError, Table, TableError, Tables};
 use tokio::time::sleep;
 
 use crate::common::{Node, id, nodes, three_and_one};
@@ -182,10 +182,10 @@ async fn a_raised_factor_survives_restarts_and_the_loss_of_the_first_replica() {
     assert_eq!((birch.get("ada").await.unwrap().as_deref(), birch.copies()), (Some("countess"), 3));
 }
 
-/// A node without the catalog's server, as in the first releases.
-struct FirstRelease(Tables);
+/// A node without the catalog's server, as in a program without tables.
+struct WithoutCatalog(Tables);
 
-impl Dispatch for FirstRelease {
+impl Dispatch for WithoutCatalog {
     fn cast(&self, from: &Arc<Peer>, server: &ServerName, body: Bytes) -> Result<(), Refusal> {
         self.0.cast(from, server, body)
     }
@@ -199,47 +199,18 @@ impl Dispatch for FirstRelease {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_changed_while_a_member_runs_an_earlier_release() {
+async fn nothing_is_changed_while_a_member_has_no_catalog() {
     let network = MemoryNetwork::new();
-    let old = Node::start_behind(&network, "birch", None, |tables| Arc::new(FirstRelease(tables))).await;
-    let nodes = [Node::start(&network, "ash", None).await, old];
+    let birch = Node::start_behind(&network, "birch", None, |tables| Arc::new(WithoutCatalog(tables))).await;
+    let nodes = [Node::start(&network, "ash", None).await, birch];
     nodes.iter().for_each(|node| node.join(&NAMES[..2]));
     let ash = open_all(&nodes, 3).await.remove(0);
     ash.claim("ada", 1).await.unwrap().set("countess".into()).await.unwrap();
     let dropped = ash.drop_table().await.map(drop);
     for refused in [dropped, ash.set_copies(1, drop).await, ash.repair_claim("ada", None).await.map(drop)] {
-        assert!(matches!(refused, Err(AdminError::EarlierRelease { node }) if node == id("birch")));
+        assert!(matches!(refused, Err(AdminError::NoTables { node }) if node == id("birch")));
     }
     assert_eq!((ash.get("ada").await.unwrap().is_some(), ash.copies()), (true, 3));
-}
-
-/// The first releases compare their settings with a peer's overview, and with the start of one entry of the file.
-#[tokio::test(start_paused = true)]
-async fn the_first_releases_cannot_open_a_table_that_was_dropped() {
-    let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
-    let mut nodes = nodes(&network, &NAMES[..2], Some(folder.path())).await;
-    let ash = open_all(&nodes, 3).await.remove(0);
-    ash.set("ada", "countess".into()).await.unwrap();
-    ash.drop_table().await.unwrap();
-    ash.recreate().await.unwrap();
-    ash.set("ada", "countess".into()).await.unwrap();
-
-    let expected =
-        Settings { tag: "string (the table was dropped: upgrade this node)".to_owned(), copies: 3 };
-    let overview =
-        nodes[1].kernel.call(&id("ash"), &ServerName::system("tables").unwrap(), Bytes::new(), SECOND);
-    let overview: Vec<(String, Settings)> = postcard::from_bytes(&overview.await.unwrap()).unwrap();
-    assert_eq!(overview, [("people".to_owned(), expected.clone())]);
-    nodes.remove(0).stop().await;
-    let mut stored = None;
-    let store = DiskStore::open(folder.path().join("ash/people.table")).unwrap();
-    let mut read = |partition, _: &[u8], value: &[u8]| {
-        if partition == u16::MAX {
-            stored = postcard::from_bytes::<Settings>(value).ok();
-        }
-    };
-    store.load(&mut read).unwrap();
-    assert_eq!(stored, Some(expected));
 }
 
 #[tier::slow]
