@@ -83,8 +83,8 @@ pub use protocol::node::{Info, LinkInfo, Metrics, NodeReport, Ping, Readiness, R
 pub use protocol::observe::{Observation, Observe};
 pub use protocol::part::Part;
 pub use protocol::ring::{
-    Done, Get, Has, Insert, Inspect, InspectedMember, Inspection, IsAt, Join, Leave, Meet, MemberInfo,
-    Members, NodeInfo, Nodes, Owner, Remove, Update, Weight, Weights,
+    Done, Get, Has, Insert, Inspect, InspectedMember, Inspection, IsAt, Join, Meet, MemberInfo, Members,
+    NodeInfo, Nodes, Owner, Remove, Update, Weight, Weights,
 };
 pub use protocol::risk::{Departure, Risk, RiskKind, Risks};
 pub use protocol::status::{

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clusterluck::Cluster;
 use clusterluck::control::{
-    Client, ClientError, Done, Failure, Get, Has, Info, Insert, Inspect, Join, Leave, Meet, MemberInfo,
+    Client, ClientError, Depart, Done, Failure, Get, Has, Info, Insert, Inspect, Join, Meet, MemberInfo,
     Members, Metrics, NodeInfo, Nodes, Owner, Ping, Place, Ready, Remove, Servers, Update, Watch, Weight,
     Weights,
 };
@@ -117,9 +117,9 @@ async fn changes_are_made_and_spread() {
     agree(&all, 3).await;
 
     let leaver = connect(&network, &newcomer).await;
-    leaver.run_within(&Leave { force: false }, 60 * SECOND).await.unwrap();
+    leaver.run_within(&Depart { force: false }, 60 * SECOND).await.unwrap();
     agree(&nodes, 2).await;
-    let refused = leaver.run(&Leave { force: false }).await.unwrap_err();
+    let refused = leaver.run(&Depart { force: false }).await.unwrap_err();
     assert!(matches!(refused, ClientError::Failure(Failure::NotInRing)), "{refused:?}");
     leaver.run(&Join { ring: "elsewhere".into(), wait_ms: None }).await.unwrap();
     assert_eq!(newcomer.view().ring_name().unwrap().to_string(), "elsewhere");

@@ -119,6 +119,12 @@ async fn a_command_that_the_node_lacks_is_answered_with_those_it_knows() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_leave_of_a_command_line_before_0_1_6_is_refused_with_the_way_to_upgrade() {
+    let failure = answered_to(request(1, "leave", vec![1, 0])).await.unwrap_err();
+    assert!(failure.to_string().ends_with("upgrade the command line"), "{failure}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_protocol_that_is_newer_than_the_node_is_named() {
     // What follows the version is of a shape unknown here.
     let failure = answered_to(vec![9, 0xff, 0xff]).await.unwrap_err();

@@ -5,14 +5,11 @@ use std::time::Duration;
 
 use gossip::Member;
 use gossip::liveness::Liveness;
-use netkernel::{Kernel, Net, NodeId};
+use netkernel::Net;
 use tokio::task::JoinSet;
 
-use crate::client::{ClientError, ask};
-use crate::metrics::Metric;
+use crate::client::ask;
 use crate::node::Operated;
-use crate::protocol::failure::Failure;
-use crate::protocol::node::Metrics;
 use crate::protocol::status::{Dataset, NodeStatus, ReplicaState, Status};
 
 /// All members by id, the collecting node included.
@@ -33,8 +30,6 @@ pub(crate) struct Entry {
 #[derive(Debug, Clone)]
 pub(crate) enum Reply {
     Status(NodeStatus),
-    /// It keeps data, and its release cannot report the state of that data. These are the subjects of its tables and its vote.
-    OldRelease(Vec<String>),
     /// It has not answered, and is not known to be down.
     Silent,
     /// It is down, or has never been heard from.
@@ -49,8 +44,9 @@ impl Census {
         for member in view.members().iter().filter(|member| member.id != me && !is_down(member)) {
             let (kernel, id) = (node.kernel.clone(), member.id.clone());
             asked.spawn(async move {
-                let reply = tokio::time::timeout(ANSWER_WITHIN, reply(&kernel, &id)).await;
-                (id, reply.ok().flatten())
+                let status =
+                    tokio::time::timeout(ANSWER_WITHIN, ask(&kernel, &id, &Status {}, ANSWER_WITHIN)).await;
+                (id, status.ok().and_then(Result::ok).map(Reply::Status))
             });
         }
         let mut replies = BTreeMap::from([(me, Some(Reply::Status(node.status().await)))]);
@@ -75,7 +71,7 @@ impl Census {
             Reply::Status(status) => {
                 status.datasets.iter().all(|dataset| dataset.state != ReplicaState::Unknown)
             }
-            Reply::OldRelease(_) | Reply::Down => true,
+            Reply::Down => true,
             Reply::Silent => false,
         })
     }
@@ -89,7 +85,6 @@ impl Census {
     pub(crate) fn may_serve(&self, id: &str, dataset: &Dataset) -> bool {
         self.0.get(id).is_some_and(|entry| match &entry.reply {
             Reply::Status(status) => status.counterpart(dataset).is_some(),
-            Reply::OldRelease(subjects) => subjects.contains(&dataset.subject),
             Reply::Silent => true,
             Reply::Down => false,
         })
@@ -106,34 +101,6 @@ fn is_down(member: &Member) -> bool {
     member.liveness == Liveness::Down || member.status == gossip::Status::Joining
 }
 
-async fn reply(kernel: &Kernel, id: &NodeId) -> Option<Reply> {
-    match ask(kernel, id, &Status {}, ANSWER_WITHIN).await {
-        Ok(status) => Some(Reply::Status(status)),
-        Err(ClientError::Failure(Failure::UnknownCommand { .. })) => {
-            // Every release has metrics, and only a node that keeps data has these.
-            let metrics = ask(kernel, id, &Metrics {}, ANSWER_WITHIN).await.ok()?;
-            let keeps_data = metrics.iter().any(|metric| DATA_METRICS.contains(&metric.name.as_str()));
-            Some(if keeps_data {
-                Reply::OldRelease(subjects(&metrics))
-            } else {
-                Reply::Status(NodeStatus::default())
-            })
-        }
-        Err(_) => None,
-    }
-}
-
-/// The subjects that the layers of tables and locks would report on a node with these metrics.
-fn subjects(metrics: &[Metric]) -> Vec<String> {
-    let samples =
-        |name| metrics.iter().filter(move |metric| metric.name == name).flat_map(|metric| &metric.samples);
-    let tables = samples("clusterluck_table_keys").flat_map(|sample| &sample.labels);
-    let vote = samples("clusterluck_lock_leader").map(|_| "the lock service".to_owned());
-    tables.map(|(_, name)| format!("table `{name}`")).chain(vote).collect()
-}
-
-const DATA_METRICS: [&str; 3] =
-    ["clusterluck_table_keys", "clusterluck_keyed_active", "clusterluck_lock_leader"];
 /// A layer may take two seconds for its status.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
@@ -163,11 +130,6 @@ pub(crate) mod fixtures {
 
     pub(crate) fn has(dataset: Dataset) -> Reply {
         Reply::Status(NodeStatus { datasets: vec![dataset], ..NodeStatus::default() })
-    }
-
-    /// A member of an older release that has the table.
-    pub(crate) fn old() -> Reply {
-        Reply::OldRelease(vec!["table `t`".to_owned()])
     }
 
     pub(crate) fn nothing() -> Reply {

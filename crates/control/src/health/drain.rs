@@ -24,7 +24,6 @@ use crate::node::Operated;
 use crate::node::stored_weight::LOG;
 use crate::protocol::depart::{Depart, Departed};
 use crate::protocol::failure::Failure;
-use crate::protocol::ring::{Done, Leave};
 use crate::protocol::risk::{Departure, Risk};
 use crate::protocol::status::Remaining;
 
@@ -36,12 +35,6 @@ impl Depart {
             false => leave(&node, None).await.map(|_| Vec::new())?,
         };
         Ok(Departed { risks })
-    }
-}
-
-impl Leave {
-    pub(crate) async fn run(self, node: Arc<Operated>) -> Result<Done, Failure> {
-        Depart { force: self.force }.run(node).await.map(|_| Done { propagated: None })
     }
 }
 
@@ -146,7 +139,7 @@ impl Drain {
     /// `lowered` is set to the node's weight before that is changed.
     async fn hand_over(&self, me: &NodeId, lowered: &mut Option<u32>) -> Result<(), LeaveError> {
         let Operated { gossip, stored_weight, .. } = &*self.node;
-        // Members of an older release learn of the drain only by this announcement.
+        // Other members stop counting on this node before its data moves.
         if let Ok(announced) = gossip.set_draining(true).await {
             let _late = gossip.propagated(announced, Reach::Reachable, ANNOUNCED_WITHIN).await;
         }

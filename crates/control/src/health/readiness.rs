@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use netkernel::Net;
 
-use super::census::{Census, Reply};
+use super::census::Census;
 use crate::node::Operated;
 use crate::node::commands::Run;
 use crate::protocol::failure::Failure;
@@ -60,12 +60,7 @@ pub(crate) async fn health(node: &Operated) -> Health {
         false => catching_up(&census, me.as_str()),
     });
     // A node that is alone has had no peer to catch up with.
-    let has_company = census
-        .0
-        .values()
-        .filter(|entry| matches!(entry.reply, Reply::Status(_) | Reply::OldRelease(_)))
-        .count()
-        > 1;
+    let has_company = census.0.values().filter(|entry| entry.status().is_some()).count() > 1;
     if obstacles.is_empty() && has_company {
         node.has_caught_up.store(true, Ordering::Relaxed);
         // A table that only others have is still empty, and makes this node unready with its first key.
@@ -155,7 +150,8 @@ const NO_RING: &str = "it is in no ring: check its log, and run `clusterluck joi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::census::fixtures::{census, has, nothing, old, table, voter};
+    use crate::health::census::Reply;
+    use crate::health::census::fixtures::{census, has, nothing, table, voter};
     use crate::protocol::status::ReplicaState::{CatchingUp, NoLeader, Serving, Unknown};
 
     fn starting() -> Reply {
@@ -167,8 +163,6 @@ mod tests {
         for (c, expected) in [
             (has(table("abc", Serving)), "b, c"),
             (Reply::Silent, "b, c"),
-            (old(), "b, c"),
-            (Reply::OldRelease(Vec::new()), "b"),
             (has(table("", Unknown)), "b, c"),
             (Reply::Down, "b"),
             (nothing(), "b"),

@@ -86,15 +86,11 @@ type Parts<'a> = [(&'a str, &'a Dataset)];
 
 impl Without<'_> {
     fn unknown(&self, id: &str, entry: &Entry) -> Option<Risk> {
-        let keeps_data = |entry: &Entry| match &entry.reply {
-            Reply::Status(status) => !status.datasets.is_empty(),
-            reply => matches!(reply, Reply::OldRelease(_)),
-        };
+        let keeps_data = |entry: &Entry| entry.status().is_some_and(|status| !status.datasets.is_empty());
         let (message, advice) = match (&entry.reply, self.departure) {
             // By removing a down member, the operator asserts that it will not return.
             (Reply::Status(_), _) | (Reply::Down, Departure::Remove) => return None,
             (Reply::Silent, Departure::Remove) if !self.census.0.values().any(keeps_data) => return None,
-            (Reply::OldRelease(_), _) => ("runs an older release, which cannot report its data", OLD_RELEASE),
             (Reply::Silent, _) => {
                 ("does not answer, so its data is not known", "retry when it answers or is down")
             }
@@ -232,7 +228,6 @@ impl Without<'_> {
             Reply::Down => Err("is down"),
             _ if entry.is_draining => Err("is stopping or leaving"),
             Reply::Silent => Err("does not answer"),
-            Reply::OldRelease(_) => Err("runs an older release, which cannot report its data"),
             Reply::Status(status) => match status.counterpart(dataset) {
                 None => Err("does not have it open"),
                 Some(part) if part.state == ReplicaState::Failed => Err("cannot store writes"),
@@ -299,14 +294,7 @@ impl Without<'_> {
 
     /// How many of the remaining owners can take over a dataset, and why each of the others cannot.
     fn successors(&self, dataset: &Dataset) -> (usize, BTreeSet<String>) {
-        // A leave ends only when its data has been acknowledged, so it may try a member that cannot report.
-        let may_try = |entry: &Entry| {
-            self.departure == Departure::Leave
-                && matches!(entry.reply, Reply::OldRelease(_))
-                && !entry.is_draining
-        };
-        let unable = self.owners().filter(|(_, entry)| !may_try(entry));
-        let reasons: BTreeSet<_> = unable.filter_map(|(id, _)| self.part(id, dataset).err()).collect();
+        let reasons: BTreeSet<_> = self.owners().filter_map(|(id, _)| self.part(id, dataset).err()).collect();
         (self.owners().count() - reasons.len(), reasons)
     }
 
@@ -331,7 +319,6 @@ fn because(reasons: BTreeSet<String>) -> String {
     if reasons.is_empty() { String::new() } else { format!(": {}", reasons.join(", ")) }
 }
 
-const OLD_RELEASE: &str = "check it with `clusterluck table <name> compare` and `clusterluck locks` instead";
 const MOVE_VOTE: &str = "move the vote first: `clusterluck locks --replace <voter> <member>`";
 const MORE_MEMBERS: &str =
     "start the other members with the same data open, remove those that are gone, or add one";

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::growing::growing;
 use super::risk::Risk;
 
-/// Leaves the ring, like [`Leave`](crate::Leave). A node that knows this command leaves without `force` only when all its data is handed over.
+/// Leaves the ring. Without `force`, the node leaves only when all its data is handed over.
 /// Its [status](crate::NodeStatus::remaining) shows the progress.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]

@@ -22,9 +22,9 @@ pub struct StoreInfo {
     pub shards: Vec<ShardInfo>,
     /// The kinds of durable servers that the node runs.
     pub kinds: Vec<String>,
-    /// The version of the store on this node. A node before 0.1.3 has version 1, and reports 0.
+    /// The version of the store on this node.
     pub version: u32,
-    /// The nodes that run an earlier release, hold the version or lack disk space for it, or that are down while it has not risen.
+    /// The nodes that run an earlier release or hold the version, or that are down while it has not risen.
     pub outdated: Vec<String>,
     /// A counter that changes while a replica is being filled.
     pub pages_copied: u64,
@@ -75,7 +75,7 @@ pub struct ShardInfo {
     pub keys: u64,
     /// Its replicas, ordered by node.
     pub replicas: Vec<ShardReplica>,
-    /// It owns one in `2^depth` of all keys. `None` from release 0.1.3.
+    /// It owns one in `2^depth` of all keys.
     pub depth: Option<u8>,
     /// Whether it splits by itself.
     pub grows: bool,

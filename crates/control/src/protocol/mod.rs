@@ -70,8 +70,8 @@ use self::node::{Info, Metrics, NodeReport, Ping, Readiness, Ready, ServerInfo, 
 use self::observe::{Observation, Observe};
 use self::part::Part;
 use self::ring::{
-    Done, Get, Has, Insert, Inspect, Inspection, IsAt, Join, Leave, Meet, MemberInfo, Members, NodeInfo,
-    Nodes, Owner, Remove, Update, Weight, Weights,
+    Done, Get, Has, Insert, Inspect, Inspection, IsAt, Join, Meet, MemberInfo, Members, NodeInfo, Nodes,
+    Owner, Remove, Update, Weight, Weights,
 };
 use self::risk::{Risk, Risks};
 use self::status::{Finding, NodeStatus, Status};
@@ -141,7 +141,6 @@ commands! {
     "ping" Ping => String,
     "join" Join => Done,
     "meet" Meet => Done,
-    "leave" Leave => Done,
     "insert" Insert => Done,
     "update" Update => Done,
     "remove" Remove => Done,

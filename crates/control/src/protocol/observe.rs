@@ -34,7 +34,7 @@ pub struct Observation {
     pub metrics: Vec<Metric>,
     /// Its events.
     pub watched: Watched,
-    /// Its layers' status, without the replica sets. `None` from an older release.
+    /// Its layers' status, without the replica sets.
     pub status: Option<NodeStatus>,
 }
 

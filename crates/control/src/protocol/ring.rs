@@ -137,14 +137,6 @@ pub struct Meet {
     pub wait_ms: Option<u64>,
 }
 
-/// Leaves the ring.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(remote = "Self")]
-pub struct Leave {
-    /// Leave at once, even if data is lost.
-    pub force: bool,
-}
-
 /// Adds members.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -240,7 +232,6 @@ growing!(
     Weights,
     Join,
     Meet,
-    Leave,
     Insert,
     Update,
     Remove,

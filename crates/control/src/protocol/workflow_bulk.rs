@@ -57,7 +57,7 @@ pub struct ChangeRuns {
 pub struct ChangeRunsOnce {
     /// The page.
     pub change: ChangeRuns,
-    /// The id of the command. Without one it differs from [`ChangeRuns`] only in that release 0.1.4 rejects it.
+    /// The id of the command. Without one it is the same as [`ChangeRuns`].
     pub id: Option<String>,
 }
 

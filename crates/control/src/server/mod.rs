@@ -229,6 +229,12 @@ impl Shared {
         }
         match self.commands.handler(&command) {
             Some(handler) => handler(Arc::clone(&self.node), &arguments, caller)?.await,
+            None if command == "leave" => Err(Failure::Failed {
+                reason: format!(
+                    "this command line is older than 0.1.6, and this node runs {}: upgrade the command line",
+                    env!("CARGO_PKG_VERSION")
+                ),
+            }),
             None => Err(Failure::UnknownCommand {
                 command,
                 release: env!("CARGO_PKG_VERSION").to_owned(),
@@ -262,7 +268,6 @@ fn built_in() -> Commands {
     run!(Join Insert Update Remove Follow Watch Messages Call Cast CallKey Pass Bench Stand ListKeys AddKey UseKey RetireKey);
     run!(Activity);
     commands.insert(|_: crate::Metrics, node, _| async move { Ok(metrics::check_and_measure(&node).await) });
-    commands.insert(|command, node, _| crate::Leave::run(command, node));
     commands.insert(|command, node, _| crate::Depart::run(command, node));
     // The layers of optional features replace these.
     commands.insert(|_: crate::Tables, _, _| async { Ok(Vec::new()) });

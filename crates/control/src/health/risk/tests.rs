@@ -1,6 +1,6 @@
 use super::Departure::{ForcedRemove, Leave, Remove, Stop};
 use super::*;
-use crate::health::census::fixtures::{census, has, kind, nothing, old, table, voter};
+use crate::health::census::fixtures::{census, has, kind, nothing, table, voter};
 use crate::protocol::status::ReplicaState::{CatchingUp, Closed, Failed, NoLeader, Serving, Unknown};
 
 /// The messages of the risks of the members that are the letters of `ids`.
@@ -51,7 +51,6 @@ fn a_replica_counts_only_if_it_says_that_it_is_in_sync() {
     for (c, reason) in [
         (Reply::Down, "is down"),
         (Reply::Silent, "does not answer"),
-        (old(), "runs an older release, which cannot report its data"),
         (nothing(), "does not have it open"),
         (has(unlike), "does not have it open"),
         (has(table("abc", Closed)), "does not have it open"),
@@ -91,7 +90,7 @@ fn one_of_two_replicas_has_every_write_and_is_no_quorum() {
 
 #[test]
 fn an_unknown_answer_is_never_safe_to_stop() {
-    for reply in [Reply::Down, Reply::Silent, old(), has(table("", Unknown))] {
+    for reply in [Reply::Down, Reply::Silent, has(table("", Unknown))] {
         let risks = risks(&census([reply, nothing()]), &["a".into()], Stop);
         assert_eq!(risks.iter().map(|risk| risk.kind).collect::<Vec<_>>(), [RiskKind::Unknown]);
     }
@@ -117,7 +116,7 @@ fn a_node_that_is_handing_off_is_needed() {
 fn a_leave_needs_a_quorum_of_the_next_replica_set() {
     let shrinking = census([serving("abc"), serving("abc"), Reply::Down]);
     assert_eq!(messages(&shrinking, "a", Leave), ["too few members can take over table `t`: c is down"]);
-    let spare = census([serving("abc"), serving("abc"), Reply::Down, old()]);
+    let spare = census([serving("abc"), serving("abc"), Reply::Down, serving("abc")]);
     assert_eq!(messages(&spare, "a", Leave), [""; 0]);
 }
 
