@@ -118,7 +118,7 @@ impl Host {
         self.0.settings.initialized()
     }
 
-    /// Whether it is opening its files. After a crash that verifies them, which takes a while if they are large.
+    /// Whether it is opening its files. That takes a while if it copies the rows of an old or restored store.
     #[must_use]
     pub fn is_opening(&self) -> bool {
         self.0.opening.try_read().is_err()
@@ -278,8 +278,9 @@ impl Shared {
         application: &Arc<dyn Application>,
     ) -> Result<Arc<Node>, OpenError> {
         let folder = self.folder.clone().ok_or(OpenError::NoDataDir)?;
-        let (me, _opening) = (self.me.clone(), self.opening.write().await);
-        let opened = netkernel::host::blocking(move || Disk::open(&folder, &me)).await;
+        let _opening = self.opening.write().await;
+        let (me, own_settings) = (self.me.clone(), settings.clone());
+        let opened = netkernel::host::blocking(move || Disk::open(&folder, &me, &own_settings)).await;
         let opened = opened.unwrap_or_else(|error| Err(OpenError::Disk { reason: error.to_string() }));
         let (disk, machines) = opened.inspect_err(|error| {
             *locked(&self.phase) = Phase::Failed(match error {

@@ -37,6 +37,7 @@ mod archive;
 mod clock;
 mod disk;
 mod error;
+mod fence;
 mod fixed;
 mod format;
 mod host;

@@ -18,12 +18,12 @@ use crate::replica::has_quorum;
 pub(crate) async fn obstacle(net: &dyn Net, others: &[NodeId]) -> Option<String> {
     let (mut hosts, mut known, mut lineage) = (Vec::new(), None, Lineage::default());
     for member in others {
-        let answer = ask::<(Map, _)>(net, member, &Request::Map).await;
-        if let Some((Map { store, .. }, Trailer(splits))) = answer.filter(|(map, _)| map.store.is_valid()) {
+        let answer = ask::<(Map, Lineage)>(net, member, &Request::Map).await;
+        if let Some((Map { store, .. }, splits)) = answer.filter(|(map, _)| map.store.is_valid()) {
             if known.get_or_insert(store).id != store.id {
                 return Some("the other members have different stores".to_owned());
             }
-            lineage.merge(store, &splits.unwrap_or_default());
+            lineage.merge(store, &splits);
             hosts.push(member);
         }
     }

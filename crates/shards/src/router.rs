@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::error::Error;
 use crate::format::{
     Answer, KeyHash, Leader, Lineage, Map, Note, Reply, Request, Route, SHARDS_MAX, ShardId, ShardMap,
-    StoreInfo, Trailer, encode, server_name,
+    StoreInfo, encode, server_name,
 };
 use crate::stamps::Stamps;
 use crate::sync::locked;
@@ -409,7 +409,7 @@ impl Router {
     async fn fetch_map(&self, node: &NodeId, deadline: Instant) -> Result<(), Error> {
         let within = deadline.saturating_duration_since(Instant::now()).min(MAP_WITHIN);
         let reply = self.net.call(node, &self.layer, encode(&Request::Map), within).await;
-        let (new, Trailer(lineage)): (Map, _) =
+        let (new, lineage): (Map, Lineage) =
             Answer::decode(&reply.map_err(|error| unreachable(node, &error))?)?;
         let mut map = locked(&self.map);
         if self.own.get().is_some_and(|own| *own != new.store.id) {
@@ -425,7 +425,7 @@ impl Router {
         for (shard, leader) in (0..SHARDS_MAX).zip(new.leaders) {
             map.learn_leader(shard, leader);
         }
-        map.learn_lineage(&lineage.unwrap_or_default());
+        map.learn_lineage(&lineage);
         Ok(())
     }
 }

@@ -1,5 +1,6 @@
 //! The store's settings, and its view of the cluster.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use netkernel::NodeId;
 use crate::archive::Archive;
 use crate::error::OpenError;
 use crate::format::rows::{self, Write};
-use crate::format::{DEPTH_MAX, NamedFounder, StoreInfo};
+use crate::format::{DEPTH_MAX, NamedFounder, OLDEST_SERVED, StoreInfo, VERSION};
 
 /// The members of the cluster, as this node sees them. A wrong answer costs needless moves, and never safety.
 pub trait Topology: Send + Sync + 'static {
@@ -50,6 +51,8 @@ pub struct Settings {
     pub(crate) shard_bytes: u64,
     pub(crate) audit_period: Duration,
     pub(crate) holds_version: bool,
+    /// The versions of the store that this release serves.
+    pub(crate) versions: RangeInclusive<u32>,
     pub(crate) rules: Rules,
 }
 
@@ -71,6 +74,7 @@ impl Default for Settings {
             shard_bytes: 4 << 30,
             audit_period: AUDIT_PERIOD,
             holds_version: false,
+            versions: OLDEST_SERVED..=VERSION,
             rules: Rules::default(),
         }
     }
@@ -140,7 +144,7 @@ impl Settings {
 
     /// Backs the store up continuously, so that it can be restored to any time. Give every node the same archive.
     ///
-    /// It needs version 3 of the store. An archive that is slow or away never delays a write.
+    /// An archive that is slow or away never delays a write.
     #[must_use]
     pub fn archive(mut self, archive: Archive) -> Self {
         self.archive = Some(archive);
@@ -175,6 +179,8 @@ impl Settings {
     /// Keeps the store at its version, so that every node can still be rolled back to the release before. One such node is enough.
     ///
     /// By default the version rises as soon as all nodes with the store run a release that knows it. That cannot be undone.
+    ///
+    /// A folder below the version of the release before cannot be held, and [does not open](OpenError::HeldVersion) with this setting.
     #[must_use]
     pub fn hold_version(mut self, holds: bool) -> Self {
         self.holds_version = holds;
@@ -195,6 +201,22 @@ impl Settings {
     pub fn without(mut self, rule: impl Into<Option<Rule>>) -> Self {
         self.rules = Rules::without(rule);
         self
+    }
+
+    /// Has the node act as a release that serves other versions of the store, so that a test can upgrade it. Its rows stay the same.
+    #[cfg(feature = "sim")]
+    #[must_use]
+    pub fn pretend_versions(mut self, versions: RangeInclusive<u32>) -> Self {
+        self.versions = versions;
+        self
+    }
+
+    pub(crate) fn oldest_version(&self) -> u32 {
+        *self.versions.start()
+    }
+
+    pub(crate) fn newest_version(&self) -> u32 {
+        *self.versions.end()
     }
 
     /// The identity of a new store with these settings, and the first rows of each shard.
@@ -264,7 +286,7 @@ impl StoreInfo {
 
 /// A safety rule of the store. Each has a simulation test that fails without it. Those of Raft are in the crate `consensus`.
 ///
-/// This crate applies `ConfirmReads`, `FailedEntryEndsServers`, `BarrierEntry`, `ReplicateFirst`, `AskWhenInDoubt`, those from
+/// This crate applies `ConfirmReads`, `FailedEntryEndsServers`, `BarrierEntry`, `ReplicateFirst`, `AskWhenInDoubt`, `FenceOldMembers`, those from
 /// `ResendChanges` to `CheckDepth`, and those of the archive. The crate `durable` applies and tests the others, and exports this type under its own name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -333,6 +355,8 @@ pub enum Rule {
     IdleShardsTick,
     /// A call that was sent as a message can be withdrawn only until its turn begins.
     WithdrawOnlyWaiting,
+    /// A member whose files are below the oldest version that this release serves counts as cut off.
+    FenceOldMembers,
 }
 
 #[cfg(feature = "sim")]

@@ -14,9 +14,9 @@ pub struct Status {
     pub store: Option<u64>,
     /// The replication factor.
     pub copies: u8,
-    /// The version of the store that this node's files have: 1 is that of release 0.1.2. 0 while this node knows no store.
+    /// The version of the store that this node's files have. 0 while this node knows no store.
     pub version: u32,
-    /// The nodes that run an earlier release, hold the version, or lack the disk space for the next one. They keep the version from
+    /// The nodes that do not know the newest version, or hold an earlier one. They keep the version from
     /// rising, as do nodes with replicas that are down. Once it has risen they get no replicas.
     pub outdated: Vec<NodeId>,
     /// All shards, in the order of their numbers. After a split those may have gaps.
@@ -47,9 +47,9 @@ pub struct ArchiveStatus {
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct DiskStatus {
-    /// The space that the rows take: the sorted files and `state.redb`.
+    /// The space that the sorted files take.
     pub used_bytes: u64,
-    /// An estimate of the part of it that is free, or holds deleted rows.
+    /// An estimate of the part of it that holds deleted rows, or is about to be freed.
     pub reusable_bytes: u64,
     /// How often the scrub has read all files since they were opened.
     pub scrub_passes: u64,
@@ -131,7 +131,7 @@ pub enum Problem {
         /// member, or restore a backup.
         obstacle: Option<String>,
     },
-    /// The volume will soon be full, or has no room for a merge, a snapshot, or the next version of the store.
+    /// The volume will soon be full, or has no room for a merge or a snapshot.
     DiskLow {
         /// Its free space.
         available_bytes: u64,
@@ -206,5 +206,10 @@ pub enum Problem {
         remedy: String,
         /// Whether this node rejects calls, and runs nothing on its shards. Its data is unchanged.
         rejects_calls: bool,
+    },
+    /// These members run a release before 0.1.6, or hold a version of the store below 5. They count as cut off.
+    OldMembers {
+        /// The members.
+        nodes: Vec<NodeId>,
     },
 }

@@ -15,7 +15,7 @@ use super::replay::{NODE_BYTES, RESTORE_BYTES, ReadFailure, Replay};
 use crate::disk::{Layer, NewFiles, NotFounded};
 use crate::error::OpenError;
 use crate::format::rows::{self, Counters, Span, Write};
-use crate::format::{Factor, Route, ShardId, StoreInfo, VERSION, encode};
+use crate::format::{Factor, Route, ShardId, StoreInfo, encode};
 use crate::settings::Settings;
 
 /// How much of an archive has been read.
@@ -105,7 +105,7 @@ impl History {
         }
         let bytes_total = replays.iter().map(|replay| replay.bytes_total).fold(0, u64::saturating_add);
         let (mut transfer, mut keys, mut factor) = (Transfer { bytes: 0, bytes_total }, 0, None);
-        let mut version = FIRST_VERSION;
+        let mut version = None::<u32>;
         for (source, mut replay) in sources.iter().zip(replays) {
             let (shard, mut own) = (source.route.shard, Layer::new());
             while let Some((mut writes, bytes)) = replay.next().await? {
@@ -120,18 +120,16 @@ impl History {
             let mut counters: Counters = decoded(&own, &rows::COUNTERS).unwrap_or_default();
             counters.next_number = counters.next_number.saturating_add(store.skipped_numbers());
             keys = counters.keys.saturating_add(keys);
-            version = version.max(decoded(&own, &rows::VERSION).unwrap_or(version));
+            version = version.max(decoded(&own, &rows::VERSION));
             factor = factor.max(decoded::<Factor>(&own, &rows::FACTOR));
             files = write(files, shard, vec![(rows::COUNTERS, Some(encode(&counters)))]).await?;
         }
         files.inherit_copies(factor.map_or(store.copies, |factor| factor.copies), settings);
-        if version > VERSION {
+        if version > Some(settings.newest_version()) {
             return Err(ArchiveError::NewerFormat { location: self.archive.to_string() }.into());
         }
-        // Not the newest, so that the release which has written the rows can open the files.
-        files.upgrade_to(version);
-        let (copies, is_read_only) = (files.store().copies, settings.is_read_only);
-        blocking(move || files.finish(is_read_only)).await??;
+        let (copies, settings) = (files.store().copies, settings.clone());
+        blocking(move || files.finish(&settings)).await??;
         Ok(Restored { time: self.time_of(stamp), keys, shards: sources.len(), copies })
     }
 
@@ -273,8 +271,6 @@ static OWN_ROWS: [Bytes; 9] = [
     rows::ARCHIVE,
     rows::UPLOADED,
 ];
-/// A store below this version has no archive.
-const FIRST_VERSION: u32 = 3;
 const ROWS_BYTES_MAX: usize = 128 << 20;
 /// What a row takes in memory besides its key and value.
 const ROW_BYTES: usize = 96;

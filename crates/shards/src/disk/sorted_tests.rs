@@ -12,11 +12,11 @@ use crate::error::OpenError;
 use crate::format::encode;
 use crate::status::Problem;
 
-fn key(number: u32) -> Bytes {
+pub(super) fn key(number: u32) -> Bytes {
     format!("k{number:04}").into()
 }
 
-fn value(number: u32) -> Bytes {
+pub(super) fn value(number: u32) -> Bytes {
     format!("<{number:06}>").repeat(if number < 1_000 { 4 } else { 8_000 }).into()
 }
 
@@ -35,16 +35,10 @@ fn apply_writes(machine: &Machine, writes: &[(Bytes, Option<Bytes>)]) {
 }
 
 /// Also purges the entry, as a node does.
-fn store(machine: &Machine, numbers: impl IntoIterator<Item = u32>, is_set: bool) {
+pub(super) fn store(machine: &Machine, numbers: impl IntoIterator<Item = u32>, is_set: bool) {
     apply(machine, numbers, is_set);
     machine.disk.checkpoint().unwrap();
     machine.log.write(LogWrite::Purge(machine.applied().position.unwrap()), None);
-}
-
-fn upgraded() -> (Arc<Disk>, Machine) {
-    let (disk, machine) = found();
-    disk.upgrade(SORTED_VERSION).unwrap();
-    (disk, machine)
 }
 
 fn numbers(view: &View) -> Vec<u32> {
@@ -61,12 +55,12 @@ fn numbers(view: &View) -> Vec<u32> {
     numbers
 }
 
-fn current(machine: &Machine) -> Vec<u32> {
+pub(super) fn current(machine: &Machine) -> Vec<u32> {
     numbers(&machine.rows.read(View::clone))
 }
 
 /// The rows after a restart has replayed the log. It has no file but the listed ones.
-fn reopened(volume: &Volume) -> Result<Vec<u32>, OpenError> {
+pub(super) fn reopened(volume: &Volume) -> Result<Vec<u32>, OpenError> {
     let _process = volume.mount().enter();
     let (disk, machines) = open_as("a")?;
     machines[0].log.recent().iter().for_each(|entry| drop(machines[0].apply(entry)));
@@ -74,24 +68,24 @@ fn reopened(volume: &Volume) -> Result<Vec<u32>, OpenError> {
     Ok(current(&machines[0]))
 }
 
-fn sorted_files() -> Vec<PathBuf> {
+pub(super) fn sorted_files() -> Vec<PathBuf> {
     let names =
         storage::list(Path::new(FOLDER)).unwrap().into_iter().filter(|name| name.ends_with(".sorted"));
     names.map(|name| Path::new(FOLDER).join(name)).collect()
 }
 
-fn measure(disk: &Disk) -> Option<Problem> {
+pub(super) fn measure(disk: &Disk) -> Option<Problem> {
     disk.room.measured(storage::free_space(Path::new(FOLDER)).ok(), 0);
     disk.room.usage().problem(false)
 }
 
-fn settle(disk: &Disk) {
+pub(super) fn settle(disk: &Disk) {
     while disk.merge().unwrap() {
         measure(disk);
     }
 }
 
-fn assert_crashes_leave(volume: &Volume, allowed: &[&[u32]], step: impl FnOnce()) {
+pub(super) fn assert_crashes_leave(volume: &Volume, allowed: &[&[u32]], step: impl FnOnce()) {
     let recording = volume.record();
     step();
     for image in recording.crash_images(2) {
@@ -104,40 +98,10 @@ fn assert_crashes_leave(volume: &Volume, allowed: &[&[u32]], step: impl FnOnce()
 }
 
 /// Whether any file of the folder has the value of this row.
-fn has_bytes_of(number: u32) -> bool {
+pub(super) fn has_bytes_of(number: u32) -> bool {
     let (wanted, names) = (value(number), storage::list(Path::new(FOLDER)).unwrap());
     let mut files = names.iter().map(|name| storage::read(&Path::new(FOLDER).join(name)).unwrap());
     files.any(|bytes| bytes.windows(16).any(|window| window == &wanted[..16]))
-}
-
-#[test]
-fn no_sorted_file_is_written_before_the_version_rises() {
-    let volume = Volume::new(1);
-    let _process = volume.mount().enter();
-    let (disk, machine) = found();
-    disk.upgrade(SORTED_VERSION - 1).unwrap();
-    store(&machine, 0..9, true);
-    settle(&disk);
-    assert_eq!((sorted_files().len(), current(&machine).len()), (0, 9));
-    disk.upgrade(SORTED_VERSION).unwrap();
-    store(&machine, [9], true);
-    assert_eq!((sorted_files().len(), current(&machine).len()), (1, 10));
-}
-
-#[tier::slow]
-#[test]
-fn a_power_loss_while_rows_move_out_of_the_database_loses_and_resurrects_nothing() {
-    let volume = Volume::new(2);
-    let _process = volume.mount().enter();
-    let (disk, machine) = found();
-    store(&machine, 0..4, true);
-    disk.upgrade(SORTED_VERSION).unwrap();
-    assert_crashes_leave(&volume, &[&[0, 1, 2, 3], &[0, 3]], || store(&machine, [1, 2], false));
-    assert_crashes_leave(&volume, &[&[0, 3]], || {
-        settle(&disk);
-        while disk.delete_merged_rows().unwrap() {}
-        assert_eq!((sorted_files().len(), disk.tables().unwrap().len()), (1, 0));
-    });
 }
 
 #[tier::slow]
@@ -148,23 +112,19 @@ fn a_power_loss_during_a_snapshot_or_a_renewal_leaves_whole_rows() {
     let (disk, machine) = found();
     store(&machine, [0], true);
     assert!(disk.stage(99, &[(key(5), value(5))]).unwrap());
-    disk.upgrade(SORTED_VERSION).unwrap();
     assert_crashes_leave(&volume, &[&[0], &[5, 6]], || {
         assert!(disk.stage(99, &[(key(6), value(6))]).unwrap());
         disk.install(0, &machine.rows, 99, machine.applied()).unwrap();
     });
     apply(&machine, [7], true);
     disk.journal.flush().unwrap();
-    assert_crashes_leave(&volume, &[&[5, 6, 7]], || {
-        disk.renew_journal().unwrap();
-        rewrite(&disk);
-    });
+    assert_crashes_leave(&volume, &[&[5, 6, 7]], || assert!(disk.renew_databases().unwrap()));
 }
 
 #[test]
 fn a_snapshot_out_of_order_is_refused_and_leaves_no_file() {
     let _process = Volume::new(4).mount().enter();
-    let (disk, _machine) = upgraded();
+    let (disk, _machine) = found();
     assert!(disk.stage(99, &[(key(1_005), value(1_005))]).unwrap());
     assert!(!disk.stage(99, &[(key(4), value(4))]).unwrap());
     assert_eq!(sorted_files().len(), 1);
@@ -175,7 +135,7 @@ fn a_snapshot_out_of_order_is_refused_and_leaves_no_file() {
 #[test]
 fn a_replaced_file_is_removed_when_its_last_reader_has_gone() {
     let _process = Volume::new(5).mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     store(&machine, 0..9, true);
     let snapshot = machine.rows.read(View::clone);
     store(&machine, 0..8, false);
@@ -192,7 +152,7 @@ fn a_replaced_file_is_removed_when_its_last_reader_has_gone() {
 fn the_scrub_finds_rot_in_a_sorted_file_and_so_does_each_later_start() {
     let volume = Volume::new(6);
     let _process = volume.mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     store(&machine, 1_000..1_020, true);
     let pass = || (0..).map(|_| disk.scrub.step()).find(|step| *step != Ok(false)).unwrap();
     assert_eq!(pass(), Ok(true));
@@ -211,7 +171,7 @@ fn the_scrub_finds_rot_in_a_sorted_file_and_so_does_each_later_start() {
 #[test]
 fn a_missing_file_is_damage_and_no_other_file_is_removed() {
     let _process = Volume::new(7).mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     store(&machine, [1], true);
     drop((disk, machine));
     storage::rename(&sorted_files()[0], &Path::new(FOLDER).join("0000000000000007.sorted")).unwrap();
@@ -223,7 +183,7 @@ fn a_missing_file_is_damage_and_no_other_file_is_removed() {
 fn a_volume_is_full_while_a_merge_still_fits_and_deleting_ends_that() {
     let volume = Volume::new(8);
     let _process = volume.mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     volume.set_capacity(Some(12 << 20));
     let mut end = 1_000;
     while !matches!(measure(&disk), Some(Problem::DiskFull { .. })) {
@@ -244,7 +204,7 @@ fn a_volume_is_full_while_a_merge_still_fits_and_deleting_ends_that() {
 fn rows_that_have_shrunk_return_their_space_to_a_full_volume() {
     let volume = Volume::new(16);
     let _process = volume.mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     store(&machine, 1_000..1_048, true);
     apply_writes(&machine, &Vec::from_iter((1_000..1_048).map(|number| (key(number), Some(Bytes::new())))));
     store(&machine, [0], true);
@@ -262,7 +222,7 @@ fn rows_that_have_shrunk_return_their_space_to_a_full_volume() {
 fn overwrites_never_make_a_volume_of_four_times_the_data_low() {
     let volume = Volume::new(12);
     let _process = volume.mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     // 3 MB of rows, and 4 MB for the journal and the least warning.
     volume.set_capacity(Some(16 << 20));
     for round in 0..48 {
@@ -276,57 +236,10 @@ fn overwrites_never_make_a_volume_of_four_times_the_data_low() {
 }
 
 #[test]
-fn old_rows_without_room_to_move_stay_where_they_are_until_there_is_room() {
-    let volume = Volume::new(13);
-    let _process = volume.mount().enter();
-    let (disk, machine) = found();
-    (0..12).for_each(|round| store(&machine, 1_000 + 8 * round..1_008 + 8 * round, true));
-    disk.drain_journal(true).unwrap();
-    disk.upgrade(SORTED_VERSION).unwrap();
-    volume.set_capacity(Some(volume.used_bytes() + (5 << 20)));
-    measure(&disk);
-    assert!(!disk.merge().unwrap() && sorted_files().is_empty());
-    assert!(matches!(measure(&disk), Some(Problem::DiskLow { .. })));
-    volume.set_capacity(None);
-    measure(&disk);
-    settle(&disk);
-    assert_eq!((sorted_files().len(), current(&machine).len(), measure(&disk)), (1, 96, None));
-}
-
-#[test]
-fn the_least_room_that_allows_sorted_files_is_not_full_while_or_after_the_rows_move() {
-    let volume = Volume::new(17);
-    let _process = volume.mount().enter();
-    let (disk, machine) = found();
-    // Small rows fill their pages, so they take nearly as much in a sorted file.
-    for round in 0..8 {
-        let rows = (0..4_000).map(|number| (key(4_000 * round + number), Some(Bytes::from(vec![7; 250]))));
-        apply_writes(&machine, &Vec::from_iter(rows));
-        store(&machine, [], true);
-    }
-    disk.drain_journal(true).unwrap();
-    disk.renew_journal().unwrap();
-    rewrite(&disk);
-    (volume.used_bytes()..).step_by(16 << 10).find(|capacity| {
-        volume.set_capacity(Some(*capacity));
-        measure(&disk);
-        disk.fitting_version() == SORTED_VERSION
-    });
-    disk.upgrade(SORTED_VERSION).unwrap();
-    let assert_not_full = || assert!(!matches!(measure(&disk), Some(Problem::DiskFull { .. })));
-    while disk.merge().unwrap() || disk.delete_merged_rows().unwrap() {
-        assert_not_full();
-    }
-    rewrite(&disk);
-    assert_not_full();
-    assert_eq!(sorted_files().len(), 1);
-}
-
-#[test]
 fn a_table_is_stuck_if_its_merge_runs_out_of_room_on_a_full_volume() {
     let volume = Volume::new(18);
     let _process = volume.mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     store(&machine, 1_000..1_048, true);
     store(&machine, 1_000..1_016, false);
     disk.drain_journal(true).unwrap();
@@ -342,7 +255,7 @@ fn a_table_is_stuck_if_its_merge_runs_out_of_room_on_a_full_volume() {
 #[test]
 fn a_restart_keeps_the_age_of_unmerged_files_and_a_stop_removes_an_unfinished_merge() {
     let _process = Volume::new(14).mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     (0..2).for_each(|_| store(&machine, 1_000..1_048, true));
     let since =
         |disk: &Disk| locked(&disk.contents).tables.all().next().unwrap().1.unmerged_since_ms.unwrap();
@@ -357,7 +270,7 @@ fn a_restart_keeps_the_age_of_unmerged_files_and_a_stop_removes_an_unfinished_me
 #[test]
 fn sorted_files_without_their_state_are_damage_and_no_new_folder() {
     let _process = Volume::new(15).mount().enter();
-    store(&upgraded().1, [1], true);
+    store(&found().1, [1], true);
     let folder = Path::new(FOLDER);
     storage::remove_files(&["state.redb", "journal.wal"].map(|name| folder.join(name))).unwrap();
     assert!(has_files(folder) && matches!(open_as("a"), Err(OpenError::Damaged { .. })));
@@ -368,7 +281,7 @@ fn sorted_files_without_their_state_are_damage_and_no_new_folder() {
 fn a_merge_that_runs_out_of_room_is_given_up_and_the_node_goes_on() {
     let volume = Volume::new(9);
     let _process = volume.mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     (0..4).for_each(|round| store(&machine, 1_000 + 4 * round..1_004 + 4 * round, true));
     volume.set_capacity(Some(volume.used_bytes() + 100_000));
     while disk.merge().unwrap() {}
@@ -380,7 +293,7 @@ fn a_merge_that_runs_out_of_room_is_given_up_and_the_node_goes_on() {
 #[test]
 fn checkpoints_wait_for_merges_that_have_fallen_behind() {
     let _process = Volume::new(10).mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     for number in 0..40 {
         store(&machine, [number], true);
     }
@@ -395,22 +308,20 @@ fn a_whole_merge_and_a_renewal_leave_no_byte_of_a_deleted_row() {
     apply(&machine, 0..2, true);
     disk.drain_journal(true).unwrap();
     store(&machine, [2], true);
-    disk.upgrade(SORTED_VERSION).unwrap();
     store(&machine, [3], true);
     store(&machine, [1, 3], false);
     disk.journal.flush().unwrap();
+    make_overdue(&disk);
     settle(&disk);
-    while disk.delete_merged_rows().unwrap() {}
     assert!(has_bytes_of(1) && has_bytes_of(3));
-    disk.renew_journal().unwrap();
-    rewrite(&disk);
+    assert!(disk.renew_databases().unwrap());
     assert_eq!([0, 1, 2, 3].map(has_bytes_of), [true, false, true, false]);
 }
 
 #[test]
 fn a_whole_merge_and_a_renewal_leave_no_byte_of_an_overwritten_row() {
     let _process = Volume::new(11).mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     store(&machine, 0..2, true);
     apply_writes(&machine, &[(key(1), Some(value(2)))]);
     store(&machine, [3], true);
@@ -418,19 +329,18 @@ fn a_whole_merge_and_a_renewal_leave_no_byte_of_an_overwritten_row() {
     make_overdue(&disk);
     settle(&disk);
     assert!(has_bytes_of(1));
-    disk.renew_journal().unwrap();
-    rewrite(&disk);
+    assert!(disk.renew_databases().unwrap());
     assert_eq!([0, 1, 2, 3].map(has_bytes_of), [true, false, true, true]);
 }
 
 #[test]
 fn the_space_of_replaced_files_counts_as_returning_while_they_are_removed() {
     let _process = Volume::new(11).mount().enter();
-    let (disk, machine) = upgraded();
+    let (disk, machine) = found();
     store(&machine, 0..2, true);
     store(&machine, 0..2, true);
     make_overdue(&disk);
-    let replaced_bytes = || locked(&disk.contents).file_usage().replaced_bytes;
+    let replaced_bytes = || locked(&disk.contents).tables.usage().replaced_bytes;
     while replaced_bytes() == 0 {
         assert!(disk.merge().unwrap());
     }
@@ -451,9 +361,4 @@ fn set_unmerged_since(disk: &Disk, since_ms: u64) {
     let tables = &mut locked(&disk.contents).tables;
     let (number, listed) = tables.all().next().map(|(number, listed)| (number, listed.clone())).unwrap();
     tables.replace(number, (*listed.stack).clone(), listed.unmerged_since_ms.map(|_| since_ms));
-}
-
-fn rewrite(disk: &Disk) {
-    let last = (0..).map(|step| disk.rewrite(step == 0).unwrap()).find(|step| *step != Rewrite::Running);
-    assert_eq!(last, Some(Rewrite::Done));
 }

@@ -15,13 +15,14 @@ use storage::sim::Disk as Volume;
 use super::*;
 use crate::error::OpenError;
 use crate::format::encode;
+use crate::settings::Settings;
 
 pub(super) const FOLDER: &str = "/durable";
 const STORE: StoreInfo = StoreInfo { id: 7, shards: 1, copies: 1 };
 const TERM: Term = Term { number: 1, leader: ReplicaId(1) };
 
 pub(super) fn open_as(node: &str) -> Result<(Arc<Disk>, Vec<Machine>), OpenError> {
-    Disk::open(Path::new(FOLDER), &node.parse().unwrap())
+    Disk::open(Path::new(FOLDER), &node.parse().unwrap(), &Settings::default())
 }
 
 pub(super) fn found() -> (Arc<Disk>, Machine) {
@@ -198,11 +199,7 @@ fn a_newer_format_is_reported_before_its_log_is_read() {
     let volume = Volume::new(9);
     let _process = volume.mount().enter();
     let (disk, machine) = found();
-    let upgrade = |write: &WriteTransaction| {
-        write.open_table(redb::TableDefinition::<(), u32>::new("format"))?.insert((), 99)?;
-        Ok(Growth(0))
-    };
-    locked(&disk.contents).file.commit(upgrade).unwrap();
+    disk.upgrade(98).unwrap();
     drop((disk, machine));
     storage::replace(&Path::new(FOLDER).join("journal.wal"), b"unknown").unwrap();
     storage::remove(&Path::new(FOLDER).join("journal.redb")).unwrap();
@@ -223,7 +220,7 @@ fn a_replica_that_has_accepted_a_later_membership_is_not_deleted_by_an_old_claim
     assert!(machine.log.close_if_removed_at(6));
     machine.log.write(LogWrite::Append(vec![entry(6)]), None);
     disk.journal.flush().unwrap();
-    disk.journal.drain(None).unwrap();
+    disk.journal.drain().unwrap();
     let stored = disk.journal.state(machine.rows.stored().id).unwrap();
     assert_eq!(stored.last.unwrap().index, 5, "a closed log stores nothing");
 }
@@ -288,9 +285,10 @@ impl StateMachine for Eager {
 
 #[tokio::test(start_paused = true)]
 async fn the_files_pass_the_storage_suite_of_openraft() {
-    consensus::testing::check_storage(|| {
-        let _process = Volume::new(6).mount().enter();
-        let (disk, _) = open_as("a").unwrap();
+    let temporary = tempfile::tempdir().unwrap();
+    consensus::testing::check_storage(move || {
+        let folder = tempfile::tempdir_in(&temporary).unwrap().keep();
+        let (disk, _) = Disk::open(&folder, &"a".parse().unwrap(), &Settings::default()).unwrap();
         let eager =
             Arc::new(Eager(disk.join(STORE, BTreeMap::from([(0, Head::empty(0))]), &[]).unwrap().remove(0)));
         (Arc::clone(&eager) as Arc<dyn Log>, eager)
@@ -307,7 +305,7 @@ fn condemned_files_do_not_open_and_a_store_that_is_restored_in_their_place_does(
     for name in ["state.redb", "journal.redb", "journal.wal"] {
         storage::remove(&folder.join(name)).unwrap();
     }
-    let settings = crate::Settings::default().shards(1);
+    let settings = Settings::default().shards(1);
     restore::found::<()>(Path::new("/"), &"a".parse().unwrap(), &settings, |_| Ok(Ok(()))).unwrap();
     assert_eq!(open_as("a").unwrap().1.len(), 1);
 }

@@ -10,7 +10,6 @@ use super::tests::{FOLDER, found, open_as};
 use super::*;
 use crate::error::OpenError;
 use crate::format::encode;
-use crate::status::Problem;
 
 fn path(name: &str) -> PathBuf {
     Path::new(FOLDER).join(name)
@@ -46,23 +45,14 @@ fn reopened(volume: &Volume) -> Result<Vec<u32>, OpenError> {
     Ok(open_as("a")?.1.pop().map_or_else(Vec::new, |machine| numbers(&machine.rows.read(View::clone))))
 }
 
-fn rot(volume: &Volume, number: u32) {
+/// Flips a bit in each copy of the heads, and so in the last commit of the state.
+fn rot(volume: &Volume, machine: &Machine) {
+    let head = encode(&machine.rows.stored());
     let flip = |bytes: &mut Vec<u8>| {
-        let at = bytes.windows(8).position(|window| *window == value(number)[..8]).unwrap();
-        bytes[at + 100] ^= 1;
+        let found = bytes.windows(head.len()).enumerate().filter(|(_, window)| *window == &head[..]);
+        Vec::from_iter(found.map(|(at, _)| at)).into_iter().for_each(|at| bytes[at] ^= 1);
     };
     volume.corrupt(&path("state.redb"), flip).unwrap();
-}
-
-fn count(disk: &Disk) {
-    assert!(disk.room.usage().needs_count());
-    let tables = disk.tables().unwrap();
-    disk.counted(tables.into_iter().map(|table| disk.count_pages(table).unwrap()).sum()).unwrap();
-}
-
-fn measure(disk: &Disk) -> Option<Problem> {
-    disk.room.measured(storage::free_space(Path::new(FOLDER)).ok(), 0);
-    disk.room.usage().problem(false)
 }
 
 #[test]
@@ -72,7 +62,7 @@ fn the_state_of_an_idle_node_does_not_grow() {
     let (disk, _machine) = found();
     let used_after = |commits| {
         (0..commits).for_each(|_| disk.store_seen().unwrap());
-        disk.room.usage().used_bytes
+        volume.used_bytes()
     };
     assert_eq!(used_after(20), used_after(100));
 }
@@ -86,7 +76,7 @@ fn the_scrub_finds_rot_in_the_last_checkpoint_and_a_restart_does_not_roll_it_bac
     let pass = || (0..).map(|_| disk.scrub.step()).find(|step| *step != Ok(false)).unwrap();
     assert_eq!(pass(), Ok(true));
     store(&machine, [7], true);
-    rot(&volume, 7);
+    rot(&volume, &machine);
     assert_eq!(pass(), Err(Broken));
     assert!(disk.health.cause().contains("state.redb: the page at byte"), "{}", disk.health.cause());
     volume.lose_power();
@@ -98,8 +88,10 @@ fn a_power_loss_while_files_are_set_aside_leaves_a_folder_that_is_damaged_or_emp
     let volume = Volume::new(3);
     let _process = volume.mount().enter();
     for _ in 0..2 {
-        store(&found().1, [7], true);
-        rot(&volume, 7);
+        let (disk, machine) = found();
+        store(&machine, [7], true);
+        rot(&volume, &machine);
+        drop((disk, machine));
         let recording = volume.record();
         set_aside(Path::new(FOLDER)).unwrap();
         for image in recording.crash_images(2) {
@@ -111,75 +103,28 @@ fn a_power_loss_while_files_are_set_aside_leaves_a_folder_that_is_damaged_or_emp
         }
     }
     let names = || storage::list(Path::new(FOLDER)).unwrap();
-    assert_eq!(names(), ["journal.redb.damaged", "journal.wal.damaged", "state.redb.damaged"]);
+    assert!(names()[0].ends_with(".sorted.damaged"));
+    assert_eq!(names()[1..], ["journal.redb.damaged", "journal.wal.damaged", "state.redb.damaged"]);
     volume.set_capacity(Some(volume.used_bytes() + (1 << 20)));
     drop(found());
     assert_eq!(names(), ["journal.redb", "journal.wal", "state.redb"]);
 }
 
-#[tier::slow]
 #[test]
-fn a_rewrite_returns_space_and_keeps_concurrent_writes_and_snapshots() {
-    let volume = Volume::new(4);
-    let _process = volume.mount().enter();
-    let (disk, machine) = found();
-    store(&machine, 0..400, true);
-    assert!(!disk.room.usage().needs_count());
-    store(&machine, (0..400).filter(|number| number % 4 != 0), false);
-    count(&disk);
-    assert!(disk.room.usage().needs_rewrite());
-    let (before, snapshot) = (volume.used_bytes(), machine.rows.read(View::clone));
-    let (mut expected, mut steps) = (numbers(&snapshot), 0);
-    while disk.rewrite(steps == 0).unwrap() == Rewrite::Running {
-        // Both behind and ahead of the copy.
-        let (deleted, added) = ([4 * steps, 396 - 4 * steps], [4 * steps + 1, 500 + steps]);
-        store(&machine, deleted, false);
-        store(&machine, added, true);
-        expected.retain(|number| !deleted.contains(number));
-        expected.extend(added);
-        expected.sort_unstable();
-        assert_eq!(reopened(&volume.copy()).unwrap(), expected);
-        steps += 1;
-    }
-    assert!(steps >= 2 && !disk.close_replaced());
-    assert_eq!(numbers(&snapshot).len(), 100);
-    drop(snapshot);
-    assert!(disk.close_replaced());
-    assert!(volume.used_bytes() < before / 2, "{} of {before}", volume.used_bytes());
-    assert_eq!(numbers(&machine.rows.read(View::clone)), expected);
-    volume.crash_images(2).for_each(|image| assert_eq!(reopened(&image).unwrap(), expected));
-    rot(&volume, 500);
-    assert!((0..20).any(|_| disk.scrub.step().is_err()), "the scrub follows the new file");
-}
-
-#[test]
-fn a_rewrite_that_runs_out_of_space_leaves_the_old_file_in_use() {
+fn a_renewal_that_runs_out_of_space_leaves_the_old_state_in_use_and_the_scrub_follows_a_new_one() {
     let volume = Volume::new(5);
     let _process = volume.mount().enter();
     let (disk, machine) = found();
-    store(&machine, 0..100, true);
-    assert_eq!(disk.rewrite(true), Ok(Rewrite::Running));
+    store(&machine, 0..3, true);
     volume.set_capacity(Some(volume.used_bytes()));
-    assert_eq!(disk.rewrite(false), Ok(Rewrite::Abandoned));
+    assert!(locked(&disk.contents).file.rewrite(|_| Ok(())).unwrap().is_err());
     assert!(!storage::exists(&path("state.new")));
+    volume.set_capacity(None);
+    assert!(disk.renew_databases().unwrap());
     store(&machine, [0], false);
-    assert_eq!(numbers(&machine.rows.read(View::clone)).len(), 99);
-}
-
-#[test]
-fn free_pages_are_compacted_by_reopening_when_the_volume_has_no_other_space() {
-    let volume = Volume::new(6);
-    let _process = volume.mount().enter();
-    let (disk, machine) = found();
-    store(&machine, 0..400, true);
-    store(&machine, 0..190, false);
-    volume.set_capacity(Some(volume.used_bytes() + (512 << 10)));
-    assert!(matches!(measure(&disk), Some(Problem::DiskFull { .. })));
-    assert!(disk.room.usage().needs_reopening());
-    drop((disk, machine));
-    let (disk, machines) = open_as("a").unwrap();
-    assert!(matches!(measure(&disk), Some(Problem::DiskLow { .. })), "{:?}", disk.room.usage());
-    assert_eq!(numbers(&machines[0].rows.read(View::clone)).len(), 210);
+    assert_eq!(reopened(&volume.copy()).unwrap(), [1, 2]);
+    rot(&volume, &machine);
+    assert!((0..20).any(|_| disk.scrub.step().is_err()));
 }
 
 #[test]
@@ -197,23 +142,6 @@ fn the_journal_shrinks_once_its_entries_are_purged() {
     let log_bytes = storage::read(&path("journal.wal")).unwrap().len() as u64;
     assert!(volume.used_bytes() - log_bytes < 1 << 20, "{}", volume.used_bytes());
     assert_eq!(disk.journal.read(machine.rows.stored().id, 0..999).unwrap(), [entry(400)]);
-}
-
-#[test]
-fn a_full_node_with_many_free_pages_always_has_a_way_out_and_takes_no_snapshot_that_would_stop_it() {
-    let volume = Volume::new(8);
-    let _process = volume.mount().enter();
-    for available_bytes in (0..2 << 20).step_by(64 << 10) {
-        volume.set_capacity(Some(available_bytes));
-        let (room, space) = (Room::new(), storage::free_space(Path::new("/")).ok());
-        room.measured(space, 0);
-        assert!(room.usage().is_full() && !room.usage().takes_snapshot_page(1 << 20));
-        room.committed(16 << 20, -(8 << 20));
-        room.measured(space, 0);
-        let usage = room.usage();
-        assert_eq!(usage.is_full(), usage.needs_reopening(), "{usage:?}");
-        assert!(usage.is_full() || usage.takes_snapshot_page(1 << 20), "{usage:?}");
-    }
 }
 
 #[test]

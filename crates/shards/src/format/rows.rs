@@ -8,16 +8,16 @@
 //! | `A`, number | never stored: its deletion pins the rows |
 //! | `C` | [`Counters`] |
 //! | `Y` | nothing: the shard has been fully replicated once |
-//! | `Y`, `archive` | which archive is the store's, since version 4 |
+//! | `Y`, `archive` | which archive is the store's |
 //! | `Y`, `born` | the store and generation in which a split has made it |
 //! | `Y`, `factor` | the replication factor, if an operator has set one |
 //! | `Y`, `grows` | nothing: the shard splits by itself |
-//! | `Y`, `leaders` | how many leaders have uploaded to an archive, since version 5 |
+//! | `Y`, `leaders` | how many leaders have uploaded to an archive |
 //! | `Y`, `leaders`, number | the random token of each of them |
 //! | `Y`, `read-only` | nothing: the store was restored for reading only |
 //! | `Y`, `split` | its depth and the stage of its split, if it has had one or was made by one |
 //! | `Y`, `stamp` | the stamp of its last entry, if the store has had an archive |
-//! | `Y`, `uploaded` | how far its log is archived, since version 4 |
+//! | `Y`, `uploaded` | how far its log is archived |
 //! | `Y`, `version` | the version of the store that all replicas are committed to, unless it is 1 |
 
 use bytes::Bytes;
@@ -116,7 +116,7 @@ pub struct Counters {
 /// The key of the [`Counters`].
 pub const COUNTERS: Bytes = Bytes::from_static(b"C");
 pub(crate) const REPLICATED: Bytes = Bytes::from_static(b"Y");
-/// The entry at which replicas hash their rows. It deletes the row `A`, which never exists, so release 0.1.2 applies it without effect.
+/// The entry at which replicas hash their rows. It deletes the row `A`, which never exists.
 pub(crate) const AUDIT_MARKER: Bytes = Bytes::from_static(b"\x01\x01A\x00");
 pub(crate) const PIN: &[u8] = b"A";
 pub(crate) const ARCHIVE: Bytes = Bytes::from_static(b"Yarchive");

@@ -23,9 +23,9 @@ pub fn server_name() -> ServerName {
 /// The body of a call. The comments name what [`Reply::Done`] holds.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// For the leader of a shard. The application's operation follows. Since 0.1.4 any [`Note`]s follow the reply.
+    /// For the leader of a shard. The application's operation follows. Any [`Note`]s follow the reply.
     Lead { store: u64, shard: ShardId },
-    /// A [`Map`]. Since 0.1.4 the [`Lineage`] follows.
+    /// A [`Map`]. The [`Lineage`] follows.
     Map,
     /// A [`Greeting`].
     Hello(Heartbeat),
@@ -35,15 +35,15 @@ pub(crate) enum Request {
     SetFactor { store: u64, copies: u8 },
     /// Nothing. The sender's disk is full, which it repeats every few seconds, or it has room again. Only members send it.
     Room { is_full: bool },
-    /// Like `Lead`, with the depth that the sender expects and its stamp. It needs version 3 of the store, as do the following.
+    /// Like `Lead`, with the depth that the sender expects and its stamp.
     LeadAt { store: u64, shard: ShardId, depth: Option<u8>, stamp: u64 },
     /// An `Option` of why the leader does not split its shard from this depth. Only members send it.
     Split { store: u64, shard: ShardId, depth: u8 },
     /// Likewise, for a flag of the shard.
     SetFlag { store: u64, shard: ShardId, flag: Flag, is_set: bool },
-    /// An `Option` of why the leader of shard 0 does not commit it. Only members send it, and it needs version 4.
+    /// An `Option` of why the leader of shard 0 does not commit it. Only members send it.
     RecordArchive(ArchiveRecord),
-    /// Nothing. The archive is damaged before the entry `base`, so the leader needs an image from there on. It needs version 4.
+    /// Nothing. The archive is damaged before the entry `base`, so the leader needs an image from there on.
     RenewImage { store: u64, shard: ShardId, generation: u64, base: u64 },
 }
 
@@ -93,8 +93,7 @@ pub(crate) struct Map {
 
 /// What each node casts to each other twice a second. It replaces Raft's heartbeats for all shards.
 ///
-/// Since 0.1.3 a [`HeartbeatTrailer`] follows it in every message, since 0.1.4 [`Splits`], and since 0.1.5 an [`Origin`] and the
-/// newest known [`ArchiveRecord`].
+/// Its [`Trailers`] follow it in every message.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Heartbeat {
     pub(crate) store: Option<StoreInfo>,
@@ -103,7 +102,7 @@ pub(crate) struct Heartbeat {
     pub(crate) replicas: Vec<Hosted>,
     pub(crate) claims: Vec<Claim>,
     pub(crate) folder: Folder,
-    /// The folders of the receiver, as the sender has last seen them. Release 0.1.3 sends those of all nodes.
+    /// The folders of the receiver, as the sender has last seen them.
     pub(crate) folders_seen: Vec<Folder>,
     /// The pages of snapshots that the sender has stored since it opened its files.
     pub(crate) pages_staged: u64,
@@ -194,9 +193,8 @@ pub struct SplitStatus {
     pub obstacle: Option<String>,
 }
 
-/// What follows a [`Heartbeat`].
-pub(crate) type Trailers =
-    (HeartbeatTrailer, Trailer<Splits>, Trailer<Origin>, Trailer<Option<ArchiveRecord>>);
+/// What follows a [`Heartbeat`]. It ends with the newest known record of the archive.
+pub(crate) type Trailers = (HeartbeatTrailer, Splits, Origin, Option<ArchiveRecord>);
 
 /// The answer to [`ReplicaRequest::Describe`].
 pub(crate) type Description = (Option<Survivor>, Trailer<Option<Doubt>>, Trailer<Option<Shapes>>);
@@ -211,7 +209,7 @@ pub(crate) struct Shapes {
     pub(crate) is_complete: bool,
 }
 
-/// Reads a trailer, which an earlier release does not send.
+/// Reads a trailer that may be missing, as it is from a node whose store is closed.
 pub(crate) struct Trailer<T>(pub(crate) Option<T>);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Trailer<T> {
@@ -250,31 +248,30 @@ pub(crate) struct Claim {
 pub(crate) enum ReplicaRequest {
     /// A `consensus::Response`.
     Raft { to: ReplicaId, request: consensus::Request },
-    /// The id of a replica, which is created if there is none. Memberships up to `since` do not delete it. Since 0.1.3 a
+    /// The id of a replica, which is created if there is none. Memberships up to `since` do not delete it. A
     /// trailer has the version of the store that the node's files are committed to.
     Host { generation: u64, since: u64 },
     /// Nothing. The rows are page number `page` of a snapshot.
     Stage { to: ReplicaId, transfer: u64, page: u64, rows: Vec<(Bytes, Bytes)> },
     /// The receiver's `Vote`.
     Install { to: ReplicaId, transfer: u64, pages: u64, vote: Vote, applied: Applied },
-    /// An `Option` of a [`Survivor`]. Since 0.1.3 a trailer has an `Option` of its [`Doubt`], and since 0.1.4 one of its
-    /// [`Shapes`].
+    /// An `Option` of a [`Survivor`]. Trailers have an `Option` of its [`Doubt`], and one of its [`Shapes`].
     Describe,
     /// Nothing. Founds the shard again from this replica, or empty.
     Refound { from: Option<ReplicaId>, generation: u64 },
-    /// An `Option` of the [`RowsHash`] at the audit's marker with this index. Since 0.1.3.
+    /// An `Option` of the [`RowsHash`] at the audit's marker with this index.
     Hash { to: ReplicaId, index: u64 },
-    /// Nothing. A quorum has this hash, so a replica with another one is rebuilt. Since 0.1.3.
+    /// Nothing. A quorum has this hash, so a replica with another one is rebuilt.
     Verdict { to: ReplicaId, agreed: RowsHash },
-    /// Like `Refound`, for a shard that has reached at least this depth by a split. Since 0.1.4.
+    /// Like `Refound`, for a shard that has reached at least this depth by a split.
     RefoundAt { from: Option<ReplicaId>, generation: u64, depth: u8 },
-    /// An `Option` of a `Page` of pinned rows. Since 0.1.4.
+    /// An `Option` of a `Page` of pinned rows.
     ReadPinned { pin: u64, span: Span, limit: u32 },
-    /// Nothing. Renews a pin, or drops it. Since 0.1.4.
+    /// Nothing. Renews a pin, or drops it.
     KeepPinned { pin: u64, keeps: bool },
-    /// Nothing. Founds the shard again from this replica of an ancestor, which still has its keys. Since 0.1.4.
+    /// Nothing. Founds the shard again from this replica of an ancestor, which still has its keys.
     Inherit { ancestor: ShardId, from: ReplicaId, generation: u64, depth: u8 },
-    /// The first applied entries of `from..until`, for the archive. None if the log lacks the very first. Since 0.1.5.
+    /// The first applied entries of `from..until`, for the archive. None if the log lacks the very first.
     ReadLog { to: ReplicaId, from: u64, until: u64 },
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{Replica, Term};
 use netkernel::host::{self, Tasks};
-use netkernel::{BoxFuture, Net, NodeId, Responder, Role};
+use netkernel::{BoxFuture, Net, Responder, Role};
 use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -127,7 +127,6 @@ pub struct Leadership {
     pub(crate) voters: Voters,
     /// How long the last batch took.
     pub(crate) latency: Mutex<Duration>,
-    pub(crate) outdated: Box<dyn Fn() -> Vec<NodeId> + Send + Sync>,
 }
 
 /// The archive asks for an entry with a stamp. It passes the gate, so that stamps rise in the order of the log.
@@ -271,15 +270,10 @@ impl Leadership {
     /// # Errors
     ///
     /// The node's files have failed.
+    #[expect(clippy::missing_panics_doc, reason = "no shard serves without a version")]
     pub fn version(&self) -> Result<u32, Broken> {
         let stored = self.rows.get(&rows::VERSION)?;
-        stored.map_or(Ok(1), |stored| self.health.decode(&stored))
-    }
-
-    /// The nodes that keep the version from rising.
-    #[must_use]
-    pub fn outdated(&self) -> Vec<NodeId> {
-        (self.outdated)()
+        self.health.decode(&stored.expect("a leader commits the version before it runs the application"))
     }
 
     /// Whether a safety rule is in force. Outside a simulation all are.

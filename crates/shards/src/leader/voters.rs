@@ -11,11 +11,13 @@ use consensus::{Log, Replica, Response, Term, Vote};
 use netkernel::{Net, ServerName, host};
 
 use crate::disk::Machine;
+use crate::fence::Fence;
 use crate::format::{Answer, ReplicaRequest, Request, encode, server_name};
 
 /// The voters of a shard, as its leader asks them.
 pub(crate) struct Voters {
     net: Arc<dyn Net>,
+    fence: Arc<Fence>,
     layer: ServerName,
     store: u64,
     machine: Arc<Machine>,
@@ -24,8 +26,8 @@ pub(crate) struct Voters {
 }
 
 impl Voters {
-    pub(crate) fn new(net: Arc<dyn Net>, store: u64, machine: Arc<Machine>) -> Self {
-        Self { net, layer: server_name(), store, machine, misses: AtomicUsize::new(0) }
+    pub(crate) fn new(net: Arc<dyn Net>, fence: Arc<Fence>, store: u64, machine: Arc<Machine>) -> Self {
+        Self { net, fence, layer: server_name(), store, machine, misses: AtomicUsize::new(0) }
     }
 
     /// Like [`Replica::confirm`], for a leader that has applied all its writes. That method asks all voters, and is the fallback.
@@ -65,8 +67,11 @@ impl Voters {
             let request = encode(&Request::Replica { store: self.store, shard: self.machine.shard, request });
             self.net.call(node, &self.layer, request, ANSWER_WITHIN)
         };
-        let calls: Vec<_> =
-            choose(&others, voters.len(), self.misses.load(Ordering::Relaxed)).map(call).collect();
+        let chosen = choose(&others, voters.len(), self.misses.load(Ordering::Relaxed));
+        if !chosen.clone().all(|(_, node)| self.fence.admits(node)) {
+            return false;
+        }
+        let calls: Vec<_> = chosen.map(call).collect();
         for call in calls {
             if !call.await.is_ok_and(|reply| matches!(Answer::decode(&reply), Ok(Response::Appended))) {
                 return false;
@@ -77,7 +82,7 @@ impl Voters {
 }
 
 /// The fewest of `others` that make a majority of `voters` with the leader. Each miss moves the choice on by one.
-fn choose<T>(others: &[T], voters: usize, misses: usize) -> impl Iterator<Item = &T> {
+fn choose<T>(others: &[T], voters: usize, misses: usize) -> impl Iterator<Item = &T> + Clone {
     others.iter().cycle().skip(misses % others.len().max(1)).take(voters / 2)
 }
 

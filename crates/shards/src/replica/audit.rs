@@ -130,7 +130,7 @@ async fn audit(node: &Node, shard: &Shard) -> Option<u64> {
     (differing.is_empty() && hashes.len() == membership.nodes.len()).then_some(index)
 }
 
-/// The hashes that become ready in time. A replica has none if it is down, of release 0.1.2, or skips the marker by a snapshot.
+/// The hashes that become ready in time. A replica has none if it is down, or skips the marker by a snapshot.
 async fn collect(
     node: &Node,
     shard: &Shard,

@@ -101,7 +101,7 @@ async fn ask(node: &Node, shard: &Shard, id: ReplicaId, at: &NodeId) -> Option<R
     let Some(Survivor { last, membership, .. }) = survivor.filter(|survivor| survivor.id == id) else {
         return Some(Report::Gone);
     };
-    // Every release answers a pre-vote with its vote.
+    // A replica answers a pre-vote with its vote.
     let vote = Vote { term: Term { number: 0, leader: shard.replica.id() }, committed: false };
     let probe = ReplicaRequest::Raft { to: id, request: consensus::Request::PreVote { vote, last: None } };
     match node.ask(at, &request(probe), SILENCE).await.ok()? {

@@ -37,7 +37,7 @@ pub(super) fn lead(
         }
         Addressee::Key(_) | Addressee::Number => serving.handle(from, operation, responder),
         Addressee::AllKeys => {
-            let reason = format!("shard {number} has split, which needs a caller of release 0.1.4 or later");
+            let reason = format!("shard {number} has split");
             responder.reply(encode(&(Answer::retry(reason), Note::Lineage(lineage))));
         }
     }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use netkernel::NodeId;
 
-use super::Node;
 use super::peers::Standing;
 use super::replicas::Hosting;
+use super::{Node, configuration};
 use crate::disk::{Broken, Head};
-use crate::format::{NamedFounder, ShardId, StoreInfo};
+use crate::format::{NamedFounder, ShardId, StoreInfo, encode, rows};
 use crate::status::Problem;
 use crate::sync::locked;
 
@@ -22,7 +22,12 @@ pub(super) async fn found_or_join(node: &Arc<Node>) -> Result<(), Broken> {
         }
         None if obstacle(node).is_none() => {
             let members = node.context.topology.preferences(1).first().map_or(0, Vec::len);
-            let (store, rows) = node.settings.new_store(members);
+            let (store, mut rows) = node.settings.new_store(members);
+            let (disk, version) = (Arc::clone(&node.disk), configuration::founding_version(node));
+            if version > disk.version() {
+                node.disk.health.blocking(move || disk.upgrade(version)).await?;
+            }
+            rows.push((rows::VERSION, Some(encode(&version))));
             tracing::info!(shards = store.shards, copies = store.copies, "founding the durable store");
             if members <= 1 && node.context.topology.may_miss_members() {
                 tracing::warn!(
@@ -127,7 +132,7 @@ fn founder_mistake(node: &Node) -> Option<String> {
     }
     match founders.len() {
         1 => None,
-        // It has not opened the store yet, or runs an earlier release.
+        // It has not opened the store yet.
         0 if named.values().any(|named| unknown.contains(&named.id.as_str())) => None,
         0 if named.is_empty() => Some(UNNAMED.to_owned()),
         0 => Some(format!("no member is its founder{}", describe(&named))),

@@ -11,7 +11,7 @@ use super::Node;
 use super::peers::SILENCE;
 use super::placement::{Layout, Placement, Step};
 use super::shard::{RETRY, Shard};
-use crate::format::{ReplicaRequest, Request, Trailer};
+use crate::format::{ReplicaRequest, Request};
 
 impl Shard {
     /// Moves replicas and leadership to where they belong. Returns when it has begun a hand-over.
@@ -30,7 +30,7 @@ impl Shard {
             }
             let has_progressed = match step {
                 // In this task, so that no replica is added between the check of the versions and their entry.
-                Step::Rest if !self.commit_configuration(&layout, &status).await => false,
+                Step::Rest if !self.commit_configuration(node, &layout, &status).await => false,
                 Step::Rest => {
                     let _never_closed = layouts.changed().await;
                     continue;
@@ -81,9 +81,9 @@ impl Shard {
             let request = ReplicaRequest::Host { generation: self.generation, since };
             let request = Request::Replica { store: self.store.id, shard: self.number, request };
             // Only the node's own answer shows that a learner is lost. Its last heartbeat may be older than the learner.
-            let (id, Trailer(version)) = node.ask(to, &request, SILENCE).await.ok()?;
+            let (id, version): (_, u32) = node.ask(to, &request, SILENCE).await.ok()?;
             // That heartbeat may even be of an earlier process, with another release.
-            (version.unwrap_or(1_u32) >= node.disk.version()).then_some(())?;
+            (version >= node.disk.version()).then_some(())?;
             // Any other change of membership before the one that adds it would make its node delete the new replica.
             if !status.membership.nodes.contains_key(&id) {
                 let is_lost =

@@ -38,7 +38,6 @@ pub struct Recovery {
 struct Remains<'a> {
     survivors: BTreeMap<&'a NodeId, Survivor>,
     doubting: BTreeMap<ReplicaId, Doubt>,
-    /// Release 0.1.3 sends none, and none of its shards has split.
     shapes: BTreeMap<ReplicaId, Shapes>,
 }
 

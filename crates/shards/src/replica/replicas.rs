@@ -53,8 +53,7 @@ impl<'a> Hosting<'a> {
         let node = self.node;
         let store = node.disk.store().expect("a node joins a store before it has a replica");
         let (id, machine) = (machine.rows.stored().id, Arc::new(machine));
-        let link =
-            Arc::new(Link::new(Arc::clone(&node.context.net), store.id, machine.shard, node.outages.clone()));
+        let link = Arc::new(Link::new(node, store.id, machine.shard));
         let catch_ups = Arc::clone(&link.catch_ups);
         let config = Config::default().lease(LEASE).request_timeout(REQUEST_WITHIN);
         let replica = Replica::start(id, config, machine.log.clone(), Arc::clone(&machine), link).await;

@@ -22,11 +22,15 @@ pub(crate) fn members_with(node: &Node, kind: &str) -> Vec<NodeId> {
 }
 
 pub(crate) fn status(node: &Node) -> Status {
+    let old = Vec::from_iter(locked(&node.peers).old().iter().cloned());
+    let mut problems = Vec::from_iter((!old.is_empty()).then_some(Problem::OldMembers { nodes: old }));
     let Some(map) = node.map() else {
-        return Status { problems: founding::problems(node), ..Status::default() };
+        problems.extend(founding::problems(node));
+        return Status { problems, ..Status::default() };
     };
     let store = map.store();
-    let mut status = Status { store: Some(store.id), version: node.disk.version(), ..Status::default() };
+    let mut status =
+        Status { store: Some(store.id), version: node.disk.version(), problems, ..Status::default() };
     status.problems.extend(node.clock.error_ms().map(|ahead_ms| Problem::WrongClock { ahead_ms }));
     status.problems.extend(node.disk.pressure().is_stalled.then_some(Problem::StalledDisk));
     status.problems.extend(node.audits.problem());

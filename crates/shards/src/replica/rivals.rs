@@ -122,16 +122,15 @@ pub(super) fn origin(node: &Node) -> Origin {
     }
 }
 
-/// Learns which store a member has. An earlier release sends no `origin`.
-pub(super) fn hear_store(node: &Node, from: &NodeId, heartbeat: &Heartbeat, origin: Option<&Origin>) {
+/// Learns which store a member has.
+pub(super) fn hear_store(node: &Node, from: &NodeId, heartbeat: &Heartbeat, origin: &Origin) {
     let Some(own) = node.disk.store().map(|store| store.id) else { return };
     let theirs = heartbeat.store.map(|store| store.id);
-    let later_stores = origin.map_or(&[][..], |origin| &origin.later_stores);
     change(node, |rivals| {
         for (id, rival) in &mut *rivals {
             rival.nodes.remove(from);
-            rival.is_later |= theirs == Some(own) && later_stores.contains(id);
-            rival.is_own_restored |= theirs == Some(own) && origin.is_some_and(|origin| origin.is_restored);
+            rival.is_later |= theirs == Some(own) && origin.later_stores.contains(id);
+            rival.is_own_restored |= theirs == Some(own) && origin.is_restored;
         }
         let Some(theirs) = theirs.filter(|theirs| *theirs != own) else { return };
         let folders = locked(&node.disk.seen).folders(from);
@@ -139,11 +138,11 @@ pub(super) fn hear_store(node: &Node, from: &NodeId, heartbeat: &Heartbeat, orig
         let had_theirs = heartbeat.folders_seen.iter().any(|seen| seen.id != node.disk.folder().id);
         let rival = rivals.entry(theirs).or_default();
         rival.nodes.insert(from.clone());
-        rival.is_later |= had_ours && origin.is_none_or(|origin| origin.is_founder);
-        rival.is_earlier |= (had_theirs && is_founder(node)) || later_stores.contains(&own);
-        rival.content.is_restored |= origin.is_some_and(|origin| origin.is_restored);
+        rival.is_later |= had_ours && origin.is_founder;
+        rival.is_earlier |= (had_theirs && is_founder(node)) || origin.later_stores.contains(&own);
+        rival.content.is_restored |= origin.is_restored;
         if rival.nodes.first() == Some(from) {
-            rival.content.is_empty = origin.is_some_and(|origin| origin.is_empty);
+            rival.content.is_empty = origin.is_empty;
         }
     });
 }

@@ -170,7 +170,7 @@ impl Shard {
             grows: self.grows().ok()?,
             split,
             lacks_quorum,
-            version: self.read_row(&rows::VERSION).ok()?.unwrap_or(1),
+            version: self.version().ok()?,
             is_read_only: self.is_read_only().ok()?,
             archived: node.settings.archive.as_ref().map(|_| archived.unwrap_or_default()),
         })

@@ -9,14 +9,17 @@ use netkernel::host::Limit;
 use netkernel::{Net, NodeId, ServerName, host};
 use serde::de::DeserializeOwned;
 
+use super::Node;
 use super::catch_up::CatchUps;
 use super::hosting::REQUEST_WITHIN;
 use crate::disk::{Image, Layer};
+use crate::fence::Fence;
 use crate::format::{Answer, ReplicaRequest, Request, ShardId, encode, server_name};
 
 /// Reaches the other replicas of one shard.
 pub(super) struct Link {
     net: Arc<dyn Net>,
+    fence: Arc<Fence>,
     layer: ServerName,
     store: u64,
     shard: ShardId,
@@ -25,8 +28,16 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(net: Arc<dyn Net>, store: u64, shard: ShardId, outages: Outages) -> Self {
-        Self { net, layer: server_name(), store, shard, outages, catch_ups: Arc::default() }
+    pub(super) fn new(node: &Node, store: u64, shard: ShardId) -> Self {
+        Self {
+            net: Arc::clone(&node.context.net),
+            fence: Arc::clone(&node.fence),
+            layer: server_name(),
+            store,
+            shard,
+            outages: node.outages.clone(),
+            catch_ups: Arc::default(),
+        }
     }
 
     async fn ask<R: DeserializeOwned>(
@@ -35,6 +46,9 @@ impl Link {
         request: ReplicaRequest,
         within: Duration,
     ) -> Result<R, Unreachable> {
+        if !self.fence.admits(node) {
+            return Err(Unreachable);
+        }
         let request = encode(&Request::Replica { store: self.store, shard: self.shard, request });
         let reply = self.net.call(node, &self.layer, request, within).await.map_err(|_| Unreachable)?;
         Answer::decode(&reply).map_err(|_| Unreachable)

@@ -19,7 +19,6 @@ struct Mounted {
 #[derive(Clone, Default)]
 struct Setup {
     volumes: BTreeMap<String, MemoryObjects>,
-    held_version: Option<u32>,
     restored_from: Option<History>,
     copies: Option<ColdCopies>,
 }
@@ -41,7 +40,7 @@ const ALL: [&str; 3] = ["n1", "n2", "n3"];
 impl Setup {
     async fn settings(self) -> sim::Result<Settings> {
         let name = Machine::current().unwrap().name();
-        let settings = Settings::default().shards(2).hold_version(self.held_version.is_some());
+        let settings = Settings::default().shards(2);
         if let Some(copies) = &self.copies {
             let mut copies = copies.lock().unwrap();
             let copy = copies.entry(name.clone()).or_insert_with(|| files_below("/data".as_ref()));
@@ -52,14 +51,11 @@ impl Setup {
                 }
             }
         }
-        if name == "n1" && !storage::exists("/data/durable/state.redb".as_ref()) {
-            let (folder, id) = ("/data".as_ref(), name.parse()?);
-            if let Some(history) = self.restored_from {
-                history.restore(None, (folder, &id), &settings, drop).await?;
-            } else if let Some(version) = self.held_version {
-                shards::found::<()>(folder, &id, &settings, |store| store.upgrade_to(version).map(Ok))
-                    .unwrap();
-            }
+        if name == "n1"
+            && !storage::exists("/data/durable/state.redb".as_ref())
+            && let Some(history) = self.restored_from
+        {
+            history.restore(None, ("/data".as_ref(), &name.parse()?), &settings, drop).await?;
         }
         Ok(match self.volumes.get(&name) {
             Some(volume) => settings.archive(Archive::new(&format!("/mnt/{name}"), volume.clone())),
@@ -69,9 +65,9 @@ impl Setup {
 }
 
 impl Mounted {
-    async fn start(world: &World, volume: &MemoryObjects, held_version: Option<u32>) -> sim::Result<Self> {
+    async fn start(world: &World, volume: &MemoryObjects) -> sim::Result<Self> {
         let volumes = ALL.map(|node| (node.to_owned(), volume.clone())).into();
-        let setup = Arc::new(Mutex::new(Setup { volumes, held_version, ..Setup::default() }));
+        let setup = Arc::new(Mutex::new(Setup { volumes, ..Setup::default() }));
         let shared = Arc::clone(&setup);
         let program = move |node: MeshNode| {
             let setup = shared.lock().unwrap().clone();
@@ -175,50 +171,46 @@ const MISSING: &str = "does not have the store's archive";
 
 #[test]
 fn a_node_without_its_mount_uploads_nothing_and_reports_that_at_once() {
-    for held_version in [None, Some(3)] {
-        in_a_world(move |world| async move {
-            let [volume, local_disk] = <[MemoryObjects; 2]>::default();
-            let store = Mounted::start(&world, &volume, held_version).await?;
-            world.lose_disk("n3");
-            store.restart(&["n3"], Some(&local_disk)).await;
-            assert_eq!(store.reporting(MISSING).await, ["n3"], "it leads nothing, and has a new disk");
-            store.restart(&ALL, Some(&local_disk)).await;
-            assert_eq!(store.reporting(MISSING).await, ALL);
-            store.write_and_wait().await;
-            assert_eq!(names(&local_disk), [""; 0]);
+    in_a_world(|world| async move {
+        let [volume, local_disk] = <[MemoryObjects; 2]>::default();
+        let store = Mounted::start(&world, &volume).await?;
+        world.lose_disk("n3");
+        store.restart(&["n3"], Some(&local_disk)).await;
+        assert_eq!(store.reporting(MISSING).await, ["n3"], "it leads nothing, and has a new disk");
+        store.restart(&ALL, Some(&local_disk)).await;
+        assert_eq!(store.reporting(MISSING).await, ALL);
+        store.write_and_wait().await;
+        assert_eq!(names(&local_disk), [""; 0]);
 
-            // The volume is mounted over it, without a restart.
-            local_disk.with(|objects| *objects = volume.with(|objects| objects.clone()));
-            store.archives_to(&local_disk).await;
-            Ok(())
-        });
-    }
+        // The volume is mounted over it, without a restart.
+        local_disk.with(|objects| *objects = volume.with(|objects| objects.clone()));
+        store.archives_to(&local_disk).await;
+        Ok(())
+    });
 }
 
 #[tier::slow]
 #[test]
 fn an_operator_begins_anew_after_the_archive_is_lost() {
-    for held_version in [None, Some(3)] {
-        in_a_world(move |world| async move {
-            let volume = MemoryObjects::default();
-            let store = Mounted::start(&world, &volume, held_version).await?;
-            volume.with(BTreeMap::clear);
-            world.run_for(16 * SECOND).await;
-            assert_eq!(store.reporting(MISSING).await, ALL);
-            for node in ["n3", "n2"] {
-                store.switch(node).await?;
-                store.archives_to(&volume).await;
-            }
-            Ok(())
-        });
-    }
+    in_a_world(|world| async move {
+        let volume = MemoryObjects::default();
+        let store = Mounted::start(&world, &volume).await?;
+        volume.with(BTreeMap::clear);
+        world.run_for(16 * SECOND).await;
+        assert_eq!(store.reporting(MISSING).await, ALL);
+        for node in ["n3", "n2"] {
+            store.switch(node).await?;
+            store.archives_to(&volume).await;
+        }
+        Ok(())
+    });
 }
 
 #[test]
 fn after_a_switch_no_node_uploads_to_the_old_archive() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();
-        let store = Mounted::start(&world, &old, None).await?;
+        let store = Mounted::start(&world, &old).await?;
         store.restart(&["n2", "n3"], Some(&new)).await;
         store.switch("n3").await?;
         world.run_for(SECOND).await;
@@ -236,7 +228,7 @@ fn after_a_switch_no_node_uploads_to_the_old_archive() {
 fn a_switch_ends_a_running_merge_of_the_old_archive() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();
-        let store = Mounted::start(&world, &old, None).await?;
+        let store = Mounted::start(&world, &old).await?;
         store.restart(&["n3"], Some(&new)).await;
         for _ in 0..8 {
             store.write_and_wait().await;
@@ -260,7 +252,7 @@ fn a_switch_ends_a_running_merge_of_the_old_archive() {
 fn a_setting_that_is_lost_on_all_nodes_is_reported_until_an_operator_confirms_it() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();
-        let store = Mounted::start(&world, &old, None).await?;
+        let store = Mounted::start(&world, &old).await?;
         store.restart(&ALL, None).await;
         assert_eq!(store.reporting("this node has none").await, ALL);
         store.switch("n2").await?;
@@ -272,30 +264,12 @@ fn a_setting_that_is_lost_on_all_nodes_is_reported_until_an_operator_confirms_it
     });
 }
 
-#[test]
-fn an_upgraded_store_records_only_an_archive_that_it_has_used() {
-    in_a_world(|world| async move {
-        let [volume, local_disk] = <[MemoryObjects; 2]>::default();
-        let markers = || names(&volume).iter().filter(|name| name.starts_with("archive-")).count();
-        let store = Mounted::start(&world, &volume, Some(3)).await?;
-        assert_eq!(markers(), 0);
-        store.setup.lock().unwrap().held_version = None;
-        store.restart(&ALL, Some(&local_disk)).await;
-        store.write_and_wait().await;
-        assert_eq!((store.site.status("n1").await.version, names(&local_disk)), (5, Vec::new()));
-        store.restart(&ALL, Some(&volume)).await;
-        store.archives_to(&volume).await;
-        assert_eq!(markers(), 1);
-        Ok(())
-    });
-}
-
 #[tier::slow]
 #[test]
 fn a_restored_store_does_not_inherit_the_record() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();
-        let store = Mounted::start(&world, &old, None).await?;
+        let store = Mounted::start(&world, &old).await?;
         ALL.iter().for_each(|node| world.lose_disk(node));
         let (history, before) = (old.archive().history().await?, names(&old));
         store.setup.lock().unwrap().restored_from = Some(history);
@@ -313,7 +287,7 @@ fn a_restored_store_does_not_inherit_the_record() {
 fn a_store_that_is_put_back_from_a_copy_leaves_its_later_history_alone() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();
-        let store = Mounted::start(&world, &old, None).await?;
+        let store = Mounted::start(&world, &old).await?;
         store.take_cold_copy(&old).await;
         // Enough segments for a merge.
         for _ in 0..tier::pick!(0, 8) {
@@ -330,7 +304,7 @@ fn a_store_that_is_put_back_from_a_copy_leaves_its_later_history_alone() {
 fn a_copy_that_has_had_more_leaders_elsewhere_cannot_return_to_the_old_archive() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();
-        let store = Mounted::start(&world, &old, None).await?;
+        let store = Mounted::start(&world, &old).await?;
         store.take_cold_copy(&old).await;
         ALL.iter().for_each(|node| world.lose_disk(node));
         store.move_to(&new).await?;
@@ -347,7 +321,7 @@ fn a_store_returns_to_its_earlier_archive_whose_leaders_are_damaged_or_whole() {
     for is_damaged in tier::pick!(&[false][..], &[false, true][..]) {
         in_a_world(move |world| async move {
             let [old, new] = <[MemoryObjects; 2]>::default();
-            let store = Mounted::start(&world, &old, None).await?;
+            let store = Mounted::start(&world, &old).await?;
             store.move_to(&new).await?;
             for _ in 0..3 {
                 store.restart(&ALL, Some(&new)).await;
@@ -370,7 +344,7 @@ fn a_store_returns_to_its_earlier_archive_whose_leaders_are_damaged_or_whole() {
 fn a_copy_leaves_an_archive_alone_that_was_begun_after_it() {
     in_a_world(|world| async move {
         let volume = MemoryObjects::default();
-        let store = Mounted::start(&world, &volume, None).await?;
+        let store = Mounted::start(&world, &volume).await?;
         store.take_cold_copy(&volume).await;
         store.restart(&ALL, Some(&volume)).await;
         volume.with(BTreeMap::clear);
@@ -380,28 +354,11 @@ fn a_copy_leaves_an_archive_alone_that_was_begun_after_it() {
     });
 }
 
-#[tier::slow]
-#[test]
-fn a_copy_from_before_an_upgrade_leaves_the_later_history_alone() {
-    in_a_world(|world| async move {
-        let volume = MemoryObjects::default();
-        let store = Mounted::start(&world, &volume, Some(4)).await?;
-        store.take_cold_copy(&volume).await;
-        store.setup.lock().unwrap().held_version = None;
-        // The version rises with the last node, which leads no shard.
-        for nodes in [&ALL[..2], &ALL[2..]] {
-            store.restart(nodes, Some(&volume)).await;
-            store.write_and_wait().await;
-        }
-        store.put_back_beside(&volume).await
-    });
-}
-
 #[test]
 fn an_idle_store_archives_the_present_on_request() {
     in_a_world(|world| async move {
         let volume = MemoryObjects::default();
-        let store = Mounted::start(&world, &volume, None).await?;
+        let store = Mounted::start(&world, &volume).await?;
         let now = store.site.nodes.on("n3", |_| async { time_of_day() }).await?;
         world.run_for(SECOND).await;
         assert!(volume.archive().history().await?.latest()? < now);

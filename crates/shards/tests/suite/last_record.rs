@@ -1,17 +1,16 @@
 //! The last record of a journal is unreadable after a crash.
 
-use shards::{Problem, Rule, STORE_VERSION, Settings};
+use shards::{Problem, Rule, Settings};
 use sim::{Damage, Place, SECOND, World};
 
 use crate::site::{Site, in_a_world};
 
 const LOG: &str = "/data/durable/journal.wal";
 
-/// One shard on three nodes, with a first line. Version 1 has the log's first layout, and later versions its second.
-async fn start(world: &World, version: u32, without: Option<Rule>) -> sim::Result<Site> {
-    let site = Site::start(world, Settings::default().hold_version(version == 1).without(without)).await?;
+/// One shard on three nodes, with a first line.
+async fn start(world: &World, without: Option<Rule>) -> sim::Result<Site> {
+    let site = Site::start(world, Settings::default().without(without)).await?;
     site.append("n1", "ada", "first").await?;
-    assert_eq!(site.status("n1").await.version, version);
     Ok(site)
 }
 
@@ -45,10 +44,9 @@ async fn damage_a_follower(site: &Site, damage: Damage, expects_doubt: bool) -> 
 
 #[test]
 fn a_damaged_last_record_loses_no_acknowledged_write() {
-    for (version, damage) in [(1, Damage::Bit), (STORE_VERSION, Damage::Bit), (STORE_VERSION, Damage::Sector)]
-    {
+    for damage in [Damage::Bit, Damage::Sector] {
         in_a_world(move |world| async move {
-            let site = start(&world, version, None).await?;
+            let site = start(&world, None).await?;
             assert_eq!(damage_a_follower(&site, damage, true).await?, ["first", "second"]);
             Ok(())
         });
@@ -58,7 +56,7 @@ fn a_damaged_last_record_loses_no_acknowledged_write() {
 #[test]
 fn a_replica_that_asks_nobody_erases_the_write_from_the_healthy_disk() {
     in_a_world(|world| async move {
-        let site = start(&world, STORE_VERSION, Some(Rule::AskWhenInDoubt)).await?;
+        let site = start(&world, Some(Rule::AskWhenInDoubt)).await?;
         assert_eq!(damage_a_follower(&site, Damage::Bit, false).await?, ["first"]);
         Ok(())
     });
@@ -83,19 +81,9 @@ async fn damage_all(site: &Site) -> sim::Result {
 }
 
 #[test]
-fn records_that_a_power_loss_may_have_torn_on_all_nodes_need_no_operator() {
-    in_a_world(|world| async move {
-        let site = start(&world, 1, None).await?;
-        damage_all(&site).await?;
-        assert_eq!(site.append("n3", "ada", "second").await?, ["first", "second"]);
-        Ok(())
-    });
-}
-
-#[test]
 fn records_that_are_damaged_on_a_majority_wait_for_an_operator() {
     in_a_world(|world| async move {
-        let site = start(&world, STORE_VERSION, None).await?;
+        let site = start(&world, None).await?;
         damage_all(&site).await?;
         assert!(is_in_doubt(&site, "n3").await && site.read("n3", "ada").await.is_err());
         let recovered =
@@ -110,7 +98,7 @@ fn records_that_are_damaged_on_a_majority_wait_for_an_operator() {
 #[test]
 fn a_replica_in_doubt_and_a_lost_disk_are_a_lost_quorum() {
     in_a_world(|world| async move {
-        let site = start(&world, STORE_VERSION, None).await?;
+        let site = start(&world, None).await?;
         world.run_for(SECOND / 10).await;
         world.crash("n1");
         world.crash("n2");
@@ -131,7 +119,7 @@ fn a_replica_in_doubt_and_a_lost_disk_are_a_lost_quorum() {
 #[test]
 fn a_learner_in_doubt_replaces_the_voter_that_its_node_has_lost() {
     in_a_world(|world| async move {
-        let site = start(&world, STORE_VERSION, None).await?;
+        let site = start(&world, None).await?;
         let (leader, other) = site.leader().await;
         let third = world.members().into_iter().find(|node| ![&leader, &other].contains(&node)).unwrap();
         // Nothing commits meanwhile, so the new replica stays a learner.
@@ -162,7 +150,7 @@ fn a_learner_in_doubt_replaces_the_voter_that_its_node_has_lost() {
 #[test]
 fn a_replica_in_doubt_whose_disk_stalls_takes_part_again_when_it_answers() {
     in_a_world(|world| async move {
-        let site = start(&world, STORE_VERSION, None).await?;
+        let site = start(&world, None).await?;
         world.run_for(SECOND / 10).await;
         let (leader, _) = site.leader().await;
         let other = world.members().into_iter().find(|node| *node != leader).unwrap();

@@ -18,3 +18,4 @@ mod split_recovery;
 mod splits;
 #[path = "../../examples/key-value/store.rs"]
 mod store;
+mod versions;

@@ -1,4 +1,5 @@
-//! Each rule of this crate has a schedule that is right with it, and wrong without it. `last_record` has `AskWhenInDoubt`.
+//! Each rule of this crate has a schedule that is right with it, and wrong without it. `last_record` has `AskWhenInDoubt`, and
+//! `versions` has `FenceOldMembers`.
 //!
 //! The first member of the list leads the shard.
 

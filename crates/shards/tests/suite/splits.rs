@@ -85,7 +85,7 @@ fn shards_split_under_load_and_each_rule_is_needed() {
             };
             let (is_ordered, ()) = tokio::join!(site.write_all("n2", 1, 300), splits);
             assert_eq!(site.depths("n1").await, [(0, 2), (1, 2), (2, 2), (3, 2)].into());
-            // The members learn of a split within moments, so only a caller of an earlier release stays with the parent.
+            // The members learn of a split within moments, so only a caller that never learns stays with the parent.
             let is_current = founding_shard_has_all(&site, 300).await;
             assert_eq!(is_ordered && is_current && site.has_all("n3", 300).await, rule.is_none(), "{rule:?}");
             Ok(())
@@ -93,7 +93,7 @@ fn shards_split_under_load_and_each_rule_is_needed() {
     }
 }
 
-/// Reads as release 0.1.3 does.
+/// Reads as a caller does that knows of no split.
 async fn founding_shard_has_all(site: &Site, version: u64) -> bool {
     let read = move |node: Arc<Node>| async move {
         let deadline = (Instant::now() + 20 * SECOND).into_std();
@@ -152,7 +152,7 @@ fn a_crash_of_the_leader_at_any_moment_loses_nothing_and_each_rule_is_needed() {
         [None, Some(Rule::ChildAwaitsDecision), Some(Rule::ParentAwaitsChild), Some(Rule::AttemptsRise)]
     {
         let early = (0..=200).step_by(20).map(|ms| Moment::AfterRequest { ms });
-        let late = (0..500).step_by(60).map(|wait_ms| Moment::AtDecision { wait_ms });
+        let late = (0..500).step_by(39).map(|wait_ms| Moment::AtDecision { wait_ms });
         let failing = early.chain(late).find(|&moment| {
             let has_survived = Arc::new(AtomicBool::new(false));
             let outcome = Arc::clone(&has_survived);
@@ -219,15 +219,14 @@ fn a_large_shard_splits_by_itself() {
 #[test]
 fn a_shard_that_is_due_shows_its_obstacle_for_as_long_as_that_lasts() {
     in_a_world(|world| async move {
-        let nodes = world
-            .start(1, |node| member(node, Settings::default().growing().shard_bytes(0).hold_version(true)))
-            .await?;
+        let nodes = world.start(1, |node| member(node, Settings::default().growing().shard_bytes(0))).await?;
         let site = Site::new(&world, nodes);
         site.put("n1", "a", 1, &"x".repeat(50_000)).await?;
+        world.limit_disk("n1", 3 << 20);
         world.run_for(100 * SECOND).await;
         for _ in 0..20 {
             let split = site.status("n1").await.shards.remove(0).split;
-            assert!(split.and_then(|split| split.obstacle).is_some_and(|it| it.contains("hold the version")));
+            assert!(split.and_then(|split| split.obstacle).is_some_and(|it| it.contains("has no room")));
             world.run_for(7 * SECOND).await;
         }
         Ok(())
@@ -237,11 +236,9 @@ fn a_shard_that_is_due_shows_its_obstacle_for_as_long_as_that_lasts() {
 #[test]
 fn a_split_is_refused_with_its_reason() {
     in_a_world(|world| async move {
-        let site = Site::start(&world, Settings::default().hold_version(true)).await?;
-        for (shard, reason) in [(0, "hold the version"), (7, "no such shard")] {
-            let refusal = site.split("n1", shard, 0).await.unwrap_err().to_string();
-            assert!(refusal.contains(reason), "{refusal}");
-        }
+        let site = Site::start(&world, Settings::default()).await?;
+        let refusal = site.split("n1", 7, 0).await.unwrap_err().to_string();
+        assert!(refusal.contains("no such shard"), "{refusal}");
         assert!(site.write_all("n1", 1, 1).await);
         Ok(())
     });

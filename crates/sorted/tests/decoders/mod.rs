@@ -15,7 +15,7 @@ pub(crate) fn file(bytes: &[u8]) -> bool {
     (limits.step_bytes, limits.jump_after) = (64, 2);
     let folder = Folder::new(Path::new("/"), limits);
     let Ok(file) = folder.open(1) else { return false };
-    let stack = Stack::new(vec![file], None);
+    let stack = Stack::new(vec![file]);
     // Each of these must end, whatever the others have found.
     let outcomes = [
         verify(&stack),

@@ -24,7 +24,7 @@ fn two_files() -> (Disk, Rows) {
 }
 
 fn open(folder: &Folder) -> Result<Stack, Error> {
-    Ok(Stack::new(vec![folder.open(2)?, folder.open(1)?], None))
+    Ok(Stack::new(vec![folder.open(2)?, folder.open(1)?]))
 }
 
 fn verify(stack: &Stack) -> Result<(), Error> {

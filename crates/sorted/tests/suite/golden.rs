@@ -11,7 +11,7 @@ pub(crate) const FORMAT_1: &[u8] = include_bytes!("../golden/format-1.sorted");
 const PATH: &str = "/0000000000000001.sorted";
 
 fn below() -> Stack {
-    Stack::new(Vec::new(), Some(Memory::new(rows(10..16))))
+    write(&Stack::default(), &root(), 2, &set(rows(10..16))).unwrap()
 }
 
 #[test]
@@ -27,7 +27,7 @@ fn a_file_has_the_bytes_of_format_1() {
 fn a_file_of_format_1_is_read() {
     let _process = Disk::new(0).mount().enter();
     storage::write_new(Path::new(PATH), FORMAT_1).unwrap();
-    let stack = Stack::new(vec![root().open(1).unwrap()], Some(Memory::new(rows(10..16))));
+    let stack = Stack::new([&[root().open(1).unwrap()], below().files()].concat());
     let mut expected = rows((0..12).chain([15]));
     expected.insert(Default::default(), Default::default());
     assert_eq!(all(&stack).unwrap(), expected);

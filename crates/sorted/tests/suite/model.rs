@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use sim::{Random, Seeds};
-use sorted::{Base, Error, Folder, Merge, Order, SortedFile, Stack};
+use sorted::{Error, Folder, Merge, Order, SortedFile, Stack};
 use storage::sim::{Damage, Disk, Place};
 
 use crate::support::*;
@@ -20,7 +20,6 @@ const KEYS: usize = 40;
 enum Mistake {
     SkipsTheSyncOfTheFolder,
     RemovesBeforeItCommits,
-    KeepsTheBase,
 }
 
 struct Owner {
@@ -31,21 +30,16 @@ struct Owner {
     mistake: Option<Mistake>,
 }
 
-fn base() -> Rows {
-    rows((0..KEYS).step_by(2))
-}
-
 impl Owner {
-    /// The list has a byte for the base, and the ids of the files.
+    /// The list has the ids of the files.
     fn start(mistake: Option<Mistake>) -> Result<Self, Error> {
         // A killed process may have left its last list unsynced.
         storage::sync_dir(Path::new("/"))?;
         let (list, folder) = (storage::read(Path::new(LIST))?, Folder::new(Path::new(FOLDER), tiny()));
-        let ids = Vec::from_iter(list[1..].as_chunks().0.iter().map(|id| u64::from_le_bytes(*id)));
+        let ids = Vec::from_iter(list.as_chunks().0.iter().map(|id| u64::from_le_bytes(*id)));
         let files = ids.iter().map(|id| folder.open(*id)).collect::<Result<_, _>>()?;
         folder.remove_unlisted(|id| ids.contains(&id))?;
-        let base = (list[0] == 1).then(|| Memory::new(base()) as Arc<dyn Base>);
-        Ok(Self { folder, stack: Stack::new(files, base), merges: Vec::new(), replaced: Vec::new(), mistake })
+        Ok(Self { folder, stack: Stack::new(files), merges: Vec::new(), replaced: Vec::new(), mistake })
     }
 
     fn commit(&mut self, stack: Stack) -> Result<(), Error> {
@@ -58,9 +52,8 @@ impl Owner {
         if self.mistake == Some(Mistake::RemovesBeforeItCommits) {
             self.folder.remove_unread(&mut self.replaced)?;
         }
-        let has_base = self.stack.has_base() || self.mistake == Some(Mistake::KeepsTheBase);
         let ids = self.stack.files().iter().flat_map(|file| file.id().to_le_bytes());
-        storage::replace(Path::new(LIST), &Vec::from_iter([u8::from(has_base)].into_iter().chain(ids)))?;
+        storage::replace(Path::new(LIST), &Vec::from_iter(ids))?;
         self.folder.remove_unread(&mut self.replaced)
     }
 
@@ -118,7 +111,7 @@ fn agrees(stack: &Stack, model: &Rows, random: &mut Random) -> Result<bool, Erro
 
         let mut around = stack.scan(&from, &until, Order::Ascending)?;
         around.try_for_each(|row| row.map(drop))?;
-        let (lowest, highest) = (around.empty_from()?, around.next_key().unwrap_or(END));
+        let (lowest, highest) = (around.empty_from(), around.next_key().unwrap_or(END));
         is_same &= lowest <= from && within(&lowest, highest) == within(&from, &until);
     }
     Ok(is_same)
@@ -130,11 +123,9 @@ fn recovered(image: &Disk) -> Result<Rows, Error> {
 }
 
 fn simulate(seed: u64, mistake: Option<Mistake>) -> Result<(), String> {
-    let (disk, mut random, mut model) = (Disk::new(seed), Random::new(seed), base());
+    let (disk, mut random, mut model) = (Disk::new(seed), Random::new(seed), Rows::new());
     let process = disk.mount().enter();
-    storage::create_dir_all(Path::new(FOLDER))
-        .and_then(|()| storage::replace(Path::new(LIST), &[1]))
-        .unwrap();
+    storage::create_dir_all(Path::new(FOLDER)).and_then(|()| storage::replace(Path::new(LIST), &[])).unwrap();
     drop(process);
     for _ in 0..4 {
         let mount = disk.mount();
@@ -223,8 +214,7 @@ fn the_rows_are_those_of_the_model_through_crashes_and_bad_disks() {
 
 #[test]
 fn the_model_finds_each_mistake_of_an_owner() {
-    for mistake in [Mistake::SkipsTheSyncOfTheFolder, Mistake::RemovesBeforeItCommits, Mistake::KeepsTheBase]
-    {
+    for mistake in [Mistake::SkipsTheSyncOfTheFolder, Mistake::RemovesBeforeItCommits] {
         assert!((0..50).any(|seed| simulate(seed, Some(mistake)).is_err()), "{mistake:?}");
     }
 }

@@ -1,7 +1,6 @@
 //! One test for each rule of the design.
 
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use sorted::{Error, Folder, Limits, Merge, Order, Stack};
@@ -16,17 +15,17 @@ fn entries(stack: &Stack) -> Vec<u64> {
 #[test]
 fn a_tombstone_stays_exactly_while_a_row_lies_below_it() {
     let (_process, folder) = (Disk::new(0).mount().enter(), root());
-    let stack = Stack::new(Vec::new(), Some(Memory::new(rows([1]))));
+    let stack = write(&Stack::default(), &folder, 7, &set(rows([1]))).unwrap();
     let stack = write(&stack, &folder, 1, &set(rows([2]))).unwrap();
     let stack = write(&stack, &folder, 2, &set(rows([3]))).unwrap();
     let stack = write(&stack, &folder, 3, &delete(1..10)).unwrap();
-    assert_eq!(entries(&stack), [3, 1, 1]);
+    assert_eq!(entries(&stack), [3, 1, 1, 1]);
     let stack = run(Merge::of_newest(&stack, 2, folder.create(4)), &stack);
-    assert_eq!((entries(&stack), all(&stack).unwrap()), (vec![2, 1], Rows::new()));
+    assert_eq!((entries(&stack), all(&stack).unwrap()), (vec![2, 1, 1], Rows::new()));
     let stack = run(Merge::of_newest(&stack, 2, folder.create(5)), &stack);
-    assert_eq!((entries(&stack), all(&stack).unwrap()), (vec![1], Rows::new()));
+    assert_eq!((entries(&stack), all(&stack).unwrap()), (vec![1, 1], Rows::new()));
     let stack = run(Merge::of_all(&stack, folder.create(6)), &stack);
-    assert!(stack.files().is_empty() && !stack.has_base());
+    assert!(stack.files().is_empty());
 }
 
 #[test]
@@ -48,32 +47,38 @@ fn a_tombstone_hides_each_value_of_its_row_since_the_last_deletion() {
         stack = write(&stack, &folder, id, &changes).unwrap();
     }
     assert_eq!(stack.files()[0].hidden_bytes() / 100, 10);
+}
 
-    let stack = Stack::new(Vec::new(), Some(Memory::new(Rows::from([(key(1), vec![7; 2_000].into())]))));
-    let stack = write(&stack, &folder, 6, &delete([1])).unwrap();
-    assert_eq!(stack.files()[0].hidden_bytes() / 100, 20);
+/// The first key of a scan that must not read this row of the file 1, which is damaged meanwhile.
+fn head_without(disk: &Disk, stack: &Stack, order: Order, number: usize) -> Vec<u8> {
+    // A scan does not read a large value anyway.
+    let value = format!("<{}>", if number.is_multiple_of(3) { number + 1 } else { number });
+    let file = Path::new("/0000000000000001.sorted");
+    let offset =
+        storage::read(file).unwrap().windows(value.len()).position(|found| found == value.as_bytes());
+    let flip = || disk.corrupt(file, |bytes| bytes[offset.unwrap()] ^= 1).unwrap();
+    flip();
+    let head = stack.scan(&[], END, order).unwrap().next().unwrap().unwrap();
+    flip();
+    head.key().to_vec()
 }
 
 #[test]
 fn the_head_of_a_queue_is_found_without_passing_all_that_was_deleted() {
     for order in [Order::Ascending, Order::Descending] {
-        let (_process, folder) = (Disk::new(0).mount().enter(), root());
-        let (base, mut stack) = (Memory::new(rows(0..1_000)), Stack::default());
-        stack = stack.with_base(Some(base.clone()));
+        let disk = Disk::new(0);
+        let (_process, folder) = (disk.mount().enter(), root());
+        let mut stack = write(&Stack::default(), &folder, 1, &set(rows(0..1_000))).unwrap();
         let position = |number: usize| if order == Order::Ascending { number } else { 999 - number };
         for round in 1..=20 {
-            let id = 2 * round as u64;
-            stack =
-                write(&stack, &folder, id, &delete((20 * (round - 1)..20 * round).map(position))).unwrap();
+            let (id, end) = (2 * round as u64, 20 * round);
+            stack = write(&stack, &folder, id, &delete((end - 20..end).map(position))).unwrap();
             if round % 3 == 0 {
                 stack = run(Merge::of_newest(&stack, 3, folder.create(id + 1)), &stack);
             }
-            for passed_max in [30, 6] {
-                base.passed.store(0, Ordering::Relaxed);
-                let head = stack.scan(&[], END, order).unwrap().next().unwrap().unwrap();
-                assert_eq!(head.key(), key(position(20 * round)));
-                let passed = base.passed.load(Ordering::Relaxed);
-                assert!(passed <= passed_max, "{passed} in round {round}, {order:?}");
+            // The first scan passes only the latest deletions, and the second not even those.
+            for unread in [end.checked_sub(30).unwrap_or(500), end - 10] {
+                assert_eq!(head_without(&disk, &stack, order, position(unread)), key(position(end)));
             }
         }
         let stack = write(&stack, &folder, 99, &set(rows([position(100)]))).unwrap();
@@ -86,18 +91,16 @@ fn the_head_of_a_queue_is_found_without_passing_all_that_was_deleted() {
 fn a_newer_stack_inherits_the_part_of_a_long_gap_that_a_scan_has_passed() {
     let disk = Disk::new(0);
     let (_process, folder) = (disk.mount().enter(), Folder::new(Path::new("/"), Limits::default()));
-    let base = Memory::new(rows(0..9_000));
-    let stack = write(&Stack::new(Vec::new(), Some(base.clone())), &folder, 1, &delete(0..8_999)).unwrap();
-    let file = Path::new("/0000000000000001.sorted");
+    let stack = write(&Stack::default(), &folder, 1, &set(rows(0..9_000))).unwrap();
+    let stack = write(&stack, &folder, 2, &delete(0..8_999)).unwrap();
+    let file = Path::new("/0000000000000002.sorted");
     let offset = usize::try_from(stack.files()[0].size() * 2 / 3).unwrap();
     disk.corrupt(file, |bytes| bytes[offset] ^= 1).unwrap();
     assert!(stack.scan(&[], END, Order::Ascending).unwrap().next().unwrap().is_err());
     disk.corrupt(file, |bytes| bytes[offset] ^= 1).unwrap();
 
-    let stack = write(&stack, &folder, 2, &set(rows([9_000]))).unwrap();
-    base.passed.store(0, Ordering::Relaxed);
-    assert_eq!(stack.scan(&[], END, Order::Ascending).unwrap().next().unwrap().unwrap().key(), key(8_999));
-    assert!(base.passed.load(Ordering::Relaxed) < 5_500);
+    let stack = write(&stack, &folder, 3, &set(rows([9_000]))).unwrap();
+    assert_eq!(head_without(&disk, &stack, Order::Ascending, 3_500), key(8_999));
 }
 
 #[test]

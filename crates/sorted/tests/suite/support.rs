@@ -1,13 +1,10 @@
 //! What the tests share.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use sorted::{Base, BaseRows, Error, Folder, Limits, Merge, Order, Stack};
+use sorted::{Error, Folder, Limits, Merge, Order, Stack};
 
 pub(crate) type Rows = BTreeMap<Bytes, Bytes>;
 pub(crate) type Changes = BTreeMap<Bytes, Option<Bytes>>;
@@ -66,38 +63,4 @@ pub(crate) fn scan(
 
 pub(crate) fn all(stack: &Stack) -> Result<Rows, Error> {
     scan(stack, &[], END, Order::Ascending).map(Rows::from_iter)
-}
-
-/// A base in memory, which counts the rows that scans take from it.
-#[derive(Default)]
-pub(crate) struct Memory {
-    rows: Rows,
-    pub(crate) passed: AtomicUsize,
-}
-
-impl Memory {
-    pub(crate) fn new(rows: Rows) -> Arc<Self> {
-        Arc::new(Self { rows, passed: 0.into() })
-    }
-}
-
-impl Base for Memory {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        Ok(self.rows.get(key).cloned())
-    }
-
-    fn rows(&self, start: &[u8], order: Order) -> Result<BaseRows<'_>, Error> {
-        let counted = |(key, value): (&Bytes, &Bytes)| {
-            self.passed.fetch_add(1, Ordering::Relaxed);
-            Ok((key.clone(), value.clone()))
-        };
-        Ok(match order {
-            Order::Ascending => {
-                Box::new(self.rows.range::<[u8], _>((Bound::Included(start), Bound::Unbounded)).map(counted))
-            }
-            Order::Descending => Box::new(
-                self.rows.range::<[u8], _>((Bound::Unbounded, Bound::Excluded(start))).rev().map(counted),
-            ),
-        })
-    }
 }

@@ -21,8 +21,11 @@ use crate::files::{fill, replace, sync_parent};
 ///
 /// ```text
 /// block 0:  magic | owner | size of the file                (all numbers are u64, little-endian)
-/// a record: checksum | epoch | offset | length | bytes      (starts on a block)
+/// a sector: checksum | epoch | offset | length | bytes      (a record starts on a block)
 /// ```
+///
+/// Each sector of 512 bytes repeats its record's header. A disk writes a sector atomically, so a torn write leaves only valid sectors,
+/// and damage does not.
 ///
 /// # The last record
 ///
@@ -33,24 +36,13 @@ use crate::files::{fill, replace, sync_parent};
 pub struct WriteAheadLog {
     path: PathBuf,
     file: Box<dyn File>,
-    checksums: Checksums,
+    has_first_layout: bool,
     owner: u64,
     size: u64,
     epoch: u64,
     /// Where the next record starts.
     end: u64,
     is_in_doubt: bool,
-}
-
-/// What each checksum of a [`WriteAheadLog`] covers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Checksums {
-    /// A record. Every torn write leaves the log in doubt. Release 0.1.2 reads only this layout.
-    PerRecord,
-    /// A sector of 512 bytes, which repeats its record's header. A disk writes a sector atomically, so a torn write leaves only
-    /// valid sectors, and damage does not.
-    PerSector,
 }
 
 /// The header of a record.
@@ -74,15 +66,9 @@ impl WriteAheadLog {
     /// # Errors
     ///
     /// [`FileError`]. The path has the new file whole, or what it had before.
-    pub fn create(
-        path: &Path,
-        owner: u64,
-        capacity_bytes: usize,
-        checksums: Checksums,
-    ) -> Result<(), FileError> {
-        let blank = if checksums == Checksums::PerSector { sectors::BLANK } else { 0 };
-        let mut bytes = vec![blank; BLOCK_BYTES + capacity_bytes.next_multiple_of(BLOCK_BYTES)];
-        let header = file_header(checksums, owner, bytes.len() as u64);
+    pub fn create(path: &Path, owner: u64, capacity_bytes: usize) -> Result<(), FileError> {
+        let mut bytes = vec![sectors::BLANK; BLOCK_BYTES + capacity_bytes.next_multiple_of(BLOCK_BYTES)];
+        let header = file_header(sectors::MAGIC, owner, bytes.len() as u64);
         bytes[..header.len()].copy_from_slice(&header);
         replace(path, &bytes)
     }
@@ -103,19 +89,16 @@ impl WriteAheadLog {
         let size = file.len().map_err(failed("read", path))?;
         let mut found = [0; FILE_HEADER_BYTES];
         fill(&*file, 0, &mut found).map_err(failed("read", path))?;
-        let checksums = [Checksums::PerRecord, Checksums::PerSector]
-            .into_iter()
-            .find(|checksums| found[..] == file_header(*checksums, owner, size))
-            .ok_or_else(|| damaged("it is truncated, or belongs to another database"))?;
+        let has_first_layout = found[..] == file_header(records::MAGIC, owner, size);
+        if !has_first_layout && found[..] != file_header(sectors::MAGIC, owner, size) {
+            return Err(damaged("it is truncated, or belongs to another database"));
+        }
         let mut bytes = vec![0; usize::try_from(size).map_err(|_| damaged("it is too large"))?];
         fill(&*file, 0, &mut bytes).map_err(failed("read", path))?;
-        let Contents { records, is_in_doubt } = match checksums {
-            Checksums::PerRecord => records::read(&bytes, owner, epoch),
-            Checksums::PerSector => sectors::read(&bytes, owner, epoch),
-        }
-        .map_err(damaged)?;
+        let read = if has_first_layout { records::read } else { sectors::read };
+        let Contents { records, is_in_doubt } = read(&bytes, owner, epoch).map_err(damaged)?;
         let path = path.to_owned();
-        Ok((Self { path, file, checksums, owner, size, epoch, end: size, is_in_doubt }, records))
+        Ok((Self { path, file, has_first_layout, owner, size, epoch, end: size, is_in_doubt }, records))
     }
 
     /// Whether durable records may have followed those that [`open`](Self::open) returned.
@@ -130,10 +113,11 @@ impl WriteAheadLog {
         self.epoch
     }
 
-    /// The layout of the file.
+    /// Whether the file has one checksum for each record, so that every torn write leaves it in doubt. Such a log takes no more
+    /// records: [create](Self::create) another in its place.
     #[must_use]
-    pub fn checksums(&self) -> Checksums {
-        self.checksums
+    pub fn has_first_layout(&self) -> bool {
+        self.has_first_layout
     }
 
     /// The room that an empty log has.
@@ -165,20 +149,12 @@ impl WriteAheadLog {
     /// [`FileError`]. The record may or may not be durable, and the log is full until the next epoch begins.
     pub fn append(&mut self, record: &[u8]) -> Result<bool, FileError> {
         let header = Header { epoch: self.epoch, offset: self.end, length: record.len() as u64 };
-        let bytes = match self.checksums {
-            Checksums::PerRecord => records::encode(header, record, self.owner),
-            Checksums::PerSector => sectors::encode(header, record, self.owner),
-        };
+        let bytes = sectors::encode(header, record, self.owner);
         let end = header.offset + bytes.len().next_multiple_of(BLOCK_BYTES) as u64;
-        if end > self.size {
+        if end > self.size || self.has_first_layout {
             return Ok(false);
         }
         self.end = self.size;
-        if self.checksums == Checksums::PerRecord && end < self.size {
-            self.file
-                .write_all_at(end, &records::end_mark(end, self.owner))
-                .map_err(failed("write", &self.path))?;
-        }
         self.file.write_all_at(header.offset, &bytes).map_err(failed("write", &self.path))?;
         self.file.sync().map_err(failed("synchronise", &self.path))?;
         self.end = end;
@@ -199,12 +175,8 @@ impl Header {
     }
 }
 
-fn file_header(checksums: Checksums, owner: u64, size: u64) -> Vec<u8> {
-    let magic = match checksums {
-        Checksums::PerRecord => b"cluckWA1",
-        Checksums::PerSector => b"cluckWA2",
-    };
-    [*magic, owner.to_le_bytes(), size.to_le_bytes()].concat()
+fn file_header(magic: [u8; 8], owner: u64, size: u64) -> Vec<u8> {
+    [magic, owner.to_le_bytes(), size.to_le_bytes()].concat()
 }
 
 const FILE_HEADER_BYTES: usize = 24;

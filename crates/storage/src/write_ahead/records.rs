@@ -1,20 +1,12 @@
-//! The layout with one checksum for each record.
+//! Reads the first layout, which has one checksum for each record.
+//!
+//! An *end mark* may follow the last record: an empty one of epoch 0. Without it, the middle of an earlier record looks like a damaged one.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{BLOCK_BYTES, CHECKSUM_BYTES, Contents, GAP, HEADER_BYTES, Header, LOST_COMMIT};
 
-pub(super) fn encode(header: Header, record: &[u8], owner: u64) -> Vec<u8> {
-    let mut bytes = [header.encode().as_flattened(), record].concat();
-    let checksum = xxh3_64_with_seed(&bytes[CHECKSUM_BYTES..], owner);
-    bytes[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
-    bytes
-}
-
-/// An empty record of epoch 0, which follows the last record. Otherwise the middle of an earlier record would look like a damaged one.
-pub(super) fn end_mark(offset: u64, owner: u64) -> Vec<u8> {
-    encode(Header { epoch: 0, offset, length: 0 }, &[], owner)
-}
+pub(super) const MAGIC: [u8; 8] = *b"cluckWA1";
 
 pub(super) fn read(file: &[u8], owner: u64, epoch: u64) -> Result<Contents, &'static str> {
     let (mut records, mut end) = (Vec::new(), BLOCK_BYTES);
@@ -29,7 +21,6 @@ pub(super) fn read(file: &[u8], owner: u64, epoch: u64) -> Result<Contents, &'st
             Some(_) | None => {}
         }
     }
-    // Release 0.1.2 writes no end mark, so the middle of one of its earlier records also causes doubt.
     // A record whose first block reads as zeros still has its other blocks, or its end mark.
     let is_unused =
         file.chunks_exact(BLOCK_BYTES).skip(end / BLOCK_BYTES).all(|block| block == [0; BLOCK_BYTES]);

@@ -4,6 +4,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{BLOCK_BYTES, CHECKSUM_BYTES, Contents, GAP, HEADER_BYTES, Header, LOST_COMMIT};
 
+pub(super) const MAGIC: [u8; 8] = *b"cluckWA2";
 /// Fills a sector that was never written. It is not zero, because a damaged sector often reads as zeros.
 pub(super) const BLANK: u8 = 0xa5;
 

@@ -1,7 +1,6 @@
 //! Replays the committed inputs of the fuzz target.
 
-#[path = "../decoders/mod.rs"]
-mod decoders;
+use crate::decoders;
 
 #[test]
 fn a_damaged_log_invents_no_record() {

@@ -18,7 +18,7 @@ const VOTES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("votes");
 const PURGED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("purged");
 const FOLDER: TableDefinition<'_, (), u64> = TableDefinition::new("folder");
 const EPOCH: TableDefinition<'_, (), u64> = TableDefinition::new("epoch");
-/// The replicas that may have lost acknowledged writes, and whether damage is certain. Release 0.1.2 ignores it.
+/// The replicas that may have lost acknowledged writes, and whether damage is certain.
 const DOUBTS: TableDefinition<'_, u64, bool> = TableDefinition::new("doubts");
 
 /// The encoded parts of one replica's log.
@@ -111,7 +111,9 @@ pub(super) fn begin_write(database: &Database) -> Result<WriteTransaction, redb:
 /// Whether the pages of the entries take less than `bytes`. It reads them only if there are few.
 pub(super) fn holds_less(database: &Database, bytes: u64) -> Result<bool, redb::Error> {
     let entries = database.begin_read()?.open_table(ENTRIES)?;
-    Ok(entries.len()? < 256 && crate::disk::state::total_bytes(&entries.stats()?) < bytes)
+    let total =
+        |stats: redb::TableStats| stats.stored_bytes() + stats.metadata_bytes() + stats.fragmented_bytes();
+    Ok(entries.len()? < 256 && total(entries.stats()?) < bytes)
 }
 
 pub(super) fn write_epoch(write: &WriteTransaction, epoch: u64) -> Result<(), redb::Error> {

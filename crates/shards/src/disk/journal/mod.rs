@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 use consensus::{Entry, Flushed, LogState, LogWrite, Position, ReplicaId, Vote};
 use redb::{Database, WriteTransaction};
-use storage::{Checksums, DatabaseError, DatabaseFile, Scrubber, WriteAheadLog};
+use storage::{DatabaseError, DatabaseFile, Scrubber, WriteAheadLog};
 use tokio::sync::Notify;
 
 pub(crate) use self::queue::Backlog;
@@ -86,8 +86,7 @@ impl Journal {
             writer.logged.extend(self.health.decode::<Vec<Change>>(record)?);
         }
         let doubted = if writer.file.log.is_in_doubt() { replicas } else { &[] };
-        let is_damage = writer.file.log.checksums() == Checksums::PerSector;
-        let doubt = if is_damage { Doubt::Damaged } else { Doubt::TornOrDamaged };
+        let doubt = if writer.file.log.has_first_layout() { Doubt::TornOrDamaged } else { Doubt::Damaged };
         if !doubted.is_empty() {
             tracing::warn!(
                 path = writer.file.path.display().to_string(),
@@ -159,12 +158,12 @@ impl Journal {
 
     /// When this returns, all that was pushed before can be read. Flushes wait only for its last, small commit. It blocks.
     ///
-    /// It also gives the log a new layout, and enlarges a log that fills quickly.
-    pub(crate) fn drain(&self, layout: Option<Checksums>) -> Result<(), Broken> {
+    /// It also enlarges a log that fills quickly.
+    pub(crate) fn drain(&self) -> Result<(), Broken> {
         let _draining = locked(&self.draining);
         self.flush()?;
         let mut writer = locked(&self.writer);
-        let (capacity, checksums) = (writer.next_capacity(), layout.unwrap_or(writer.file.log.checksums()));
+        let capacity = writer.next_capacity();
         if writer.is_used(8) {
             let committed = self.commit_logged(writer)?;
             writer = locked(&self.writer);
@@ -172,8 +171,8 @@ impl Journal {
         }
         self.begin_epoch(&mut writer, |_| Ok(()))?;
         writer.has_filled = false;
-        if (capacity, checksums) != (writer.file.log.capacity_bytes(), writer.file.log.checksums()) {
-            self.replace_log(&mut writer, capacity, checksums)?;
+        if capacity != writer.file.log.capacity_bytes() || writer.file.log.has_first_layout() {
+            self.replace_log(&mut writer, capacity)?;
         }
         drop(writer);
         self.shrink()
@@ -182,10 +181,10 @@ impl Journal {
     /// Returns the space of a log that has grown. It blocks.
     pub(crate) fn shrink_log(&self) -> Result<(), Broken> {
         let (_draining, mut writer) = (locked(&self.draining), locked(&self.writer));
-        let (capacity, checksums) = (LOG_BYTES_MIN as u64, writer.file.log.checksums());
+        let capacity = LOG_BYTES_MIN as u64;
         if writer.file.log.capacity_bytes() > capacity {
             self.begin_epoch(&mut writer, |_| Ok(()))?;
-            self.replace_log(&mut writer, capacity, checksums)?;
+            self.replace_log(&mut writer, capacity)?;
         }
         Ok(())
     }
@@ -195,9 +194,9 @@ impl Journal {
     /// The database stays if it has many entries, or the disk is full. Otherwise this returns the scrub of the new one.
     pub(super) fn renew(&self) -> Result<Option<Scrubber>, Broken> {
         let (_draining, mut writer) = (locked(&self.draining), locked(&self.writer));
-        let (capacity, checksums) = (writer.file.log.capacity_bytes(), writer.file.log.checksums());
+        let capacity = writer.file.log.capacity_bytes();
         self.begin_epoch(&mut writer, |_| Ok(()))?;
-        self.replace_log(&mut writer, capacity, checksums)?;
+        self.replace_log(&mut writer, capacity)?;
         let mut opened = self.database.write().unwrap_or_else(PoisonError::into_inner);
         let fail = |error: DatabaseError| self.health.fail_file(&error);
         let (old, database) = &*opened;
@@ -269,10 +268,10 @@ impl Journal {
     }
 
     /// Replaces a log that is empty. A full disk keeps the old one.
-    fn replace_log(&self, writer: &mut Writer, capacity: u64, checksums: Checksums) -> Result<(), Broken> {
+    fn replace_log(&self, writer: &mut Writer, capacity: u64) -> Result<(), Broken> {
         let LogFile { path, owner, log } = &mut writer.file;
         let capacity = usize::try_from(capacity).expect("a log was read into memory, and grows to 32 MiB");
-        if let Err(error) = WriteAheadLog::create(path, *owner, capacity, checksums) {
+        if let Err(error) = WriteAheadLog::create(path, *owner, capacity) {
             tracing::warn!(error = DatabaseError::from(error).to_string(), "the journal keeps its log file");
         }
         // After an error the path may have either file.
@@ -320,9 +319,13 @@ impl Journal {
         Ok(())
     }
 
-    /// The layout of the log. It blocks.
-    pub(super) fn checksums(&self) -> Checksums {
-        locked(&self.writer).file.log.checksums()
+    /// Replaces a log of the first layout, which takes no records. It has just been replayed. It blocks.
+    pub(super) fn replace_old_log(&self) -> Result<(), Broken> {
+        let mut writer = locked(&self.writer);
+        if writer.file.log.has_first_layout() {
+            self.replace_log(&mut writer, LOG_BYTES_MIN as u64)?;
+        }
+        Ok(())
     }
 
     fn using<T>(&self, work: impl FnOnce(&Database) -> Result<T, redb::Error>) -> Result<T, Broken> {

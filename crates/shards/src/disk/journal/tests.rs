@@ -1,10 +1,9 @@
-//! Drains, and the log's layout and size.
+//! Drains, and the log's size.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use consensus::{Flushed, Log, LogWrite, StateMachine};
-use storage::Checksums;
 use storage::sim::Disk as Volume;
 
 use crate::disk::tests::{FOLDER, append, assert_atomic, entry, found, open_as};
@@ -27,20 +26,6 @@ fn only_entries_that_are_not_purged_reach_the_database() {
 }
 
 #[test]
-fn a_power_loss_during_an_upgrade_loses_nothing() {
-    let volume = Volume::new(2);
-    let _process = volume.mount().enter();
-    let (disk, machine) = found();
-    append(&disk, &machine, 1);
-    assert_eq!((disk.version(), disk.journal.checksums()), (1, Checksums::PerRecord));
-    assert_atomic(&volume, 1, Some(1), || disk.upgrade(2).unwrap());
-    assert_atomic(&volume, 1, Some(2), || append(&disk, &machine, 2));
-    drop((disk, machine));
-    let (disk, _) = open_as("a").unwrap();
-    assert_eq!((disk.version(), disk.journal.checksums()), (2, Checksums::PerSector));
-}
-
-#[test]
 fn a_log_that_fills_quickly_grows_if_the_volume_has_room_and_shrinks_again() {
     for (capacity, expected) in [(64 << 20, 1 << 20), (1 << 30, 4 << 20)] {
         let volume = Volume::new(3);
@@ -54,7 +39,7 @@ fn a_log_that_fills_quickly_grows_if_the_volume_has_room_and_shrinks_again() {
         append(&disk, &machine, 129);
         disk.journal.shrink_log().unwrap();
         assert_eq!((capacity(), machine.log.recent().len()), (1 << 20, 129));
-        disk.journal.drain(None).unwrap();
+        disk.journal.drain().unwrap();
         assert_eq!(disk.journal.read(machine.rows.stored().id, 129..130).unwrap(), [entry(129)]);
     }
 }
@@ -101,7 +86,7 @@ fn flushes_during_a_drain_are_kept_whether_or_not_they_fill_the_log() {
         let committed = disk.journal.commit_logged(locked(&disk.journal.writer)).unwrap();
         (41..=last).for_each(|index| append(&disk, &machine, index));
         locked(&disk.journal.writer).forget(committed);
-        disk.journal.drain(None).unwrap();
+        disk.journal.drain().unwrap();
         let entries = disk.journal.read(machine.rows.stored().id, 0..999).unwrap();
         assert_eq!(entries, Vec::from_iter((1..=last).map(entry)));
     }

@@ -30,12 +30,16 @@ fn with_gate(test: impl AsyncFnOnce(Gate<Waits>)) {
 }
 
 fn with_machine(test: impl AsyncFnOnce(Gate<Waits>, &Machine)) {
-    let _process = storage::sim::Disk::new(1).mount().enter();
+    let mount = storage::sim::Disk::new(1).mount();
+    let _process = mount.enter();
     let node = "a".parse().unwrap();
-    let (disk, _) = Disk::open(Path::new("/durable"), &node).unwrap();
+    let (disk, _) = Disk::open(Path::new("/durable"), &node, &crate::Settings::default()).unwrap();
     let heads = BTreeMap::from([(0, Head::founding(0, &node))]);
     let machine = disk.join(StoreInfo { id: 7, shards: 1, copies: 1 }, heads, &[]).unwrap().remove(0);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    // Rows are loaded on blocking threads, which open their files.
+    runtime.on_thread_start(move || std::mem::forget(mount.enter()));
+    let runtime = runtime.enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async { test(successor(&machine.rows, &disk.health, 0), &machine).await });
 }
 
