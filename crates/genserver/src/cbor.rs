@@ -1,23 +1,12 @@
-//! Values in CBOR (RFC 8949) with their field names, for messages that postcard cannot carry, and for a higher layer that stores values.
+//! Converts the messages of a type to CBOR (RFC 8949) with their field names, for a higher layer that stores them.
 //!
-//! The encoding belongs to the crate `clusterluck-values`. This module re-exports it, and converts the messages of a type.
+//! The encoding belongs to the crate `clusterluck-values`.
 
 use bytes::Bytes;
 use values::body::Purpose;
+use values::cbor::{Error, Form, Ignored, encode_as};
 #[doc(hidden)]
-pub use values::body::as_body;
-pub use values::body::in_body;
-pub use values::cbor::{
-    Error, Form, Ignored, decode, decode_grown, decode_noting_hash_order, encode, encode_as, encode_sorted,
-};
-#[doc(hidden)]
-pub use values::cbor::{
-    Marked, Variants, check_variants, check_variants_in, decode_exact, encode_unread, field_beyond, outline,
-    outline_of, with_marks,
-};
-#[cfg(feature = "cbor")]
-#[doc(hidden)]
-pub use values::json::{exact as exact_json, unknown_field};
+pub use values::cbor::{decode_exact, encode};
 use values::signature::read;
 
 use crate::message::Wire;
@@ -67,7 +56,7 @@ impl Transcoder {
     }
 }
 
-/// Like [`check_variants_in`], and also compares the fields that the macros can compare.
+/// Like [`values::cbor::check_variants_in`], and also compares the fields that the macros can compare.
 #[doc(hidden)]
 pub fn check_variants_of<T: Wire>(written: &T, cbor: &[u8]) -> Result<(), Error> {
     values::cbor::check_variants_with(written, cbor, T::__differs_from)

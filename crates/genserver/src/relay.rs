@@ -9,11 +9,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use values::body::Purpose;
+use values::cbor;
 use values::signature::OfType;
 use values::signature::read::Unread;
 
 use crate::address::{Destination, Limit, LocalAddr, Server, reader};
-use crate::cbor;
 use crate::chain::Chain;
 use crate::error::{CallError, Stage};
 use crate::mailbox::Rejected;

@@ -13,13 +13,11 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use values::body::{Purpose, Scope, append, in_body};
+use values::cbor;
 use values::signature::read::{self, Cause, Role};
-#[doc(hidden)]
-pub use values::signature::reply::{bare, frame, unframe};
 pub use values::signature::{Mismatch, Signature};
 use values::signature::{of_body, of_type};
 
-use crate::cbor;
 use crate::error::CallError;
 use crate::json::{JsonCast, JsonRequest};
 use crate::message::Wire;

@@ -154,6 +154,6 @@ fn the_search_for_an_unknown_field_does_not_copy_a_name_for_each_field_below_it(
         peak.set(peak.get().max(BYTES.get().wrapping_sub(before)));
         Some("{}".to_owned())
     };
-    assert!(genserver::cbor::unknown_field(&text, &rewrite).unwrap().starts_with("xxx"));
+    assert!(values::json::unknown_field(&text, &rewrite).unwrap().starts_with("xxx"));
     assert!(peak.get() < 1 << 20, "{} bytes", peak.get());
 }

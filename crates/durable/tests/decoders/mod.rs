@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use durable::{ByNumber, ByTime, Caller, Descending, Error, Parts, Service, Value};
-use genserver::{System, cbor};
+use genserver::System;
 use netkernel::{Call, Kernel, Net, Node, NodeId, Peer, Role};
 use shards::{Reply, StoreInfo, encode};
 
 use self::node::{Alone, DATA_DIR, here, settings};
+use values::cbor;
 
 /// Sends messages of the crate `shards` from another node, as casts and as calls. `@STORE` stands for the store's id, and `@TO`
 /// for the replica's.

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use durable::macros::{Wire, server};
 use durable::names::EventStream;
 use durable::{ByNumber, DurableCx, Kind, Map, Stream};
-use genserver::{Cx, cbor};
+use genserver::Cx;
 use rust_decimal::Decimal;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
+use values::cbor;
 
 use super::builds::{Build, on_build};
 

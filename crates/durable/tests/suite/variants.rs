@@ -7,11 +7,11 @@ use durable::macros::Wire;
 use durable::names::EventStream;
 use durable::{DurableAddr, DurableCx, Kind, Map, Store, Stream};
 use genserver::Cx;
-use genserver::cbor::{self, Form};
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
 use uuid::Uuid;
+use values::cbor::{self, Form};
 
 use super::builds::{Build, on_build};
 

@@ -154,7 +154,7 @@ impl JsonRequest {
     /// A text that ends with this is rejected if its type ignores one of its fields, or would round a fraction to an `f32`.
     /// The command line appends it, to catch slips.
     ///
-    /// It is whitespace, so that earlier releases and servers in other languages read the text as before.
+    /// It is whitespace, so that a reader that does not know it, such as a server in another language, skips it.
     pub const STRICT: &str = "\t \t";
 
     /// The text in one form for all spellings of its value: without spaces, with sorted keys, and with uniform escapes and numbers.

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! The last link of the chain may be no pid: its node is empty, and its numbers are 0. Its name then holds the
-//! [signatures](crate::signature) of the message and of the expected reply, each after its length. Earlier releases skip that link.
+//! [signatures](crate::signature) of the message and of the expected reply, each after its length.
 //!
 //! A reply is its [value](values::body), alone or [after its signature](values::signature::reply).
 

@@ -237,7 +237,6 @@ async fn a_burst_of_converted_casts_keeps_its_order() {
     assert_eq!(scene.handled(), Vec::from_iter(values.chain([None]).map(|value| value.map(i64::from))));
 }
 
-/// Release 0.1.4 passes this test too.
 #[tokio::test(start_paused = true)]
 async fn a_call_with_or_without_signatures_gets_a_bare_reply_between_equal_types() {
     let scene = Scene::<u32>::new(7_u32).await;

@@ -5,9 +5,10 @@ use std::fmt::Debug;
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use genserver::{System, Wire, cbor};
+use genserver::{System, Wire};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
+use values::cbor;
 
 macro_rules! types {
     ($($item:item)*) => { $(#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)] $item)* };
