@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
-use clusterluck::control::{
-    Activity, ActivityReport, Command, Failure, HotKeyInfo, MailboxInfo, NodeInfo, Recipient,
-};
+use clusterluck::control::{Activity, ActivityReport, Command, HotKeyInfo, MailboxInfo, NodeInfo, Recipient};
 use clusterluck::netkernel::statistics::Histogram;
 
 use crate::args::Options;
@@ -22,7 +20,6 @@ pub(crate) enum State {
     Measured,
     /// It has answered once. Rates need a second answer.
     New,
-    OldRelease,
     Silent,
 }
 
@@ -56,13 +53,12 @@ pub(crate) async fn round<'a>(
 ) -> Round {
     let asked = members.map(|member| async move {
         let report = ask(options, session, member, &Activity {}).await;
-        let state = |error: anyhow::Error| if is_older(&error) { State::OldRelease } else { State::Silent };
-        (member.0.id.clone(), report.map_err(state))
+        (member.0.id.clone(), report.map_err(|_| State::Silent))
     });
     all(asked).await.into_iter().collect()
 }
 
-/// Asks a member via the node of `session`. If that fails or they have no link, it connects to the member directly.
+/// Asks a member via the node of `session`. If they have no link, it connects to the member directly.
 pub(crate) async fn ask<C: Command>(
     options: &Options,
     session: &Session,
@@ -74,11 +70,7 @@ pub(crate) async fn ask<C: Command>(
             return session.ask(command).await;
         }
         if is_linked {
-            match session.ask_on(Some(Recipient::Node(node.id.clone())), command).await {
-                // The forwarding node is too old for that, and the member may not be.
-                Err(error) if matches!(error.downcast_ref(), Some(Failure::UnknownCommand { .. })) => {}
-                answer => return answer,
-            }
+            return session.ask_on(Some(Recipient::Node(node.id.clone())), command).await;
         }
         let there = Session::open(&options.of(node)?, session.format).await?;
         let answer = there.ask(command).await;
@@ -86,14 +78,6 @@ pub(crate) async fn ask<C: Command>(
         answer
     };
     tokio::time::timeout(options.timeout / 2, Box::pin(asked)).await.context("it did not answer in time")?
-}
-
-/// A forwarding node reports an unknown command only in the error's text.
-fn is_older(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<Failure>().is_some_and(|failure| match failure {
-        Failure::Failed { reason } => reason.contains("does not know the command"),
-        failure => matches!(failure, Failure::UnknownCommand { .. }),
-    })
 }
 
 impl Rates {
@@ -200,7 +184,7 @@ document! {
         mailboxes: Vec<Mailbox> = each(&rates.mailboxes, |(on, mailbox)| Mailbox::new(mailbox, on)),
     }
 
-    struct Member { id: String, state: &'static str as ["measured", "new", "old_release", "no_answer"], calls: RateDocument }
+    struct Member { id: String, state: &'static str as ["measured", "new", "no_answer"], calls: RateDocument }
 
     struct Series {
         /// `server`, `keyed`, `durable`, `table`, `lock`, `durable_store`, `workflow`, `disk` or `outgoing`.
@@ -250,7 +234,6 @@ impl State {
         match self {
             Self::Measured => "measured",
             Self::New => "new",
-            Self::OldRelease => "old_release",
             Self::Silent => "no_answer",
         }
     }
@@ -305,12 +288,12 @@ pub(crate) mod tests {
             carts(1, 102, 5_200, 1),
             carts(2, 1, 30, 900),
             carts(1, 50, 900, 1),
-            Err(State::OldRelease),
+            Err(State::Silent),
         ]);
         let rates = Rates::between(&before, &now);
         let members: Vec<_> =
             rates.members.values().map(|(state, calls)| (state.name(), calls.per_second)).collect();
-        assert_eq!(members, [("measured", 100.0), ("measured", 30.0), ("new", 0.0), ("old_release", 0.0)]);
+        assert_eq!(members, [("measured", 100.0), ("measured", 30.0), ("new", 0.0), ("no_answer", 0.0)]);
         let rate = &rates.series[0].1;
         assert_eq!((rate.per_second, rate.errors_per_second()), (130.0, 13.0));
         assert!(rate.latency.quantile(0.5) <= Some(Duration::from_millis(1)));

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use clusterluck::control::{Client, ClientError, Command, Done, Failure, Recipient};
+use clusterluck::control::{Client, ClientError, Command, Done, Recipient};
 use clusterluck::netkernel::{Address, CallError, ConnectError, HandshakeError, Node, Tcp};
 
 use crate::args::Options;
@@ -169,14 +169,6 @@ pub(crate) fn without_effect(error: anyhow::Error) -> anyhow::Error {
     match error.downcast::<BrokenConnection>() {
         Ok(broken) => anyhow!("the connection to `{}` broke: repeat the command", broken.node),
         Err(error) => error,
-    }
-}
-
-/// The result of a command that earlier releases lack, or `None` if the node runs such a release.
-pub(crate) fn if_known<T>(answer: Result<T>) -> Result<Option<T>> {
-    match answer {
-        Err(error) if matches!(error.downcast_ref(), Some(Failure::UnknownCommand { .. })) => Ok(None),
-        answer => answer.map(Some),
     }
 }
 

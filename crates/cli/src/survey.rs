@@ -40,6 +40,8 @@ pub(crate) struct Survey {
 pub(crate) struct Surveyed {
     pub(crate) node: NodeInfo,
     pub(crate) said: Option<Reported>,
+    /// It has rejected the query as unknown, so it runs a release that is no longer supported.
+    pub(crate) has_rejected: bool,
 }
 
 /// A node's report.
@@ -48,8 +50,8 @@ pub(crate) struct Reported {
     pub(crate) members: BTreeMap<String, MemberInfo>,
     pub(crate) fingerprint: String,
     pub(crate) metrics: Vec<Metric>,
-    /// The status of its layers. `None` from an older release.
-    pub(crate) status: Option<NodeStatus>,
+    /// The status of its layers.
+    pub(crate) status: NodeStatus,
     /// Its events, oldest first.
     pub(crate) events: Vec<RecordedEvent>,
     pub(crate) at: Instant,
@@ -155,12 +157,17 @@ impl Entry {
         let surveyed = others.map(|member| async {
             let _place = places.acquire().await;
             let before = before.and_then(|before| before.on(&member.node.id));
-            let said = Box::pin(ask(&way, &session, member, before)).await.ok();
-            (member.node.id.clone(), Surveyed { node: member.node.clone(), said })
+            let said = Box::pin(ask(&way, &session, member, before)).await;
+            let failure = said.as_ref().err().and_then(anyhow::Error::downcast_ref);
+            let has_rejected = matches!(failure, Some(Failure::UnknownCommand { .. }));
+            (member.node.id.clone(), Surveyed { node: member.node.clone(), said: said.ok(), has_rejected })
         });
         let mut members: BTreeMap<_, _> = all(surveyed).await.into_iter().collect();
         let by = session.node_id().to_owned();
-        members.insert(by.clone(), Surveyed { node: said.report.node.clone(), said: Some(said) });
+        members.insert(
+            by.clone(),
+            Surveyed { node: said.report.node.clone(), said: Some(said), has_rejected: false },
+        );
         let mut survey = Survey { ring, by, way, at: Instant::now(), members, workflows: Vec::new() };
         survey.workflows = Box::pin(check_workflows(&survey, &session)).await.unwrap_or_default();
         session.close().await;
@@ -280,15 +287,9 @@ async fn ask(
 
 async fn said(session: &Session, to: Option<Recipient>, before: Option<&Reported>) -> Result<Reported> {
     let from = before.and_then(|before| before.place);
-    let ((report, members, fingerprint, metrics, watched), status) = match session
-        .ask_on(to.clone(), &control::Observe { from })
-        .await
-    {
-        Ok(seen) => ((seen.report, seen.members, seen.fingerprint, seen.metrics, seen.watched), seen.status),
-        // A node of the first release needs a separate query for each part.
-        Err(error) if error.is::<Failure>() => (parts(session, to, from).await?, None),
-        Err(error) => return Err(error),
-    };
+    let control::Observation { report, members, fingerprint, metrics, watched, status, .. } =
+        session.ask_on(to, &control::Observe { from }).await?;
+    let status = status.unwrap_or_default();
     let (at, place) = (Instant::now(), Some(watched.place));
     // Clients connect and disconnect often, and would displace the events of members.
     let is_of_member = |event: &WatchedEvent| event.details.get("role").is_none_or(|role| role != "client");
@@ -302,22 +303,6 @@ async fn said(session: &Session, to: Option<Recipient>, before: Option<&Reported
     events.drain(..events.len().saturating_sub(EVENTS_MAX));
     let members = members.into_iter().map(|member| (member.node.id.clone(), member)).collect();
     Ok(Reported { report, members, fingerprint, metrics, status, events, at, place })
-}
-
-type Parts = (NodeReport, Vec<MemberInfo>, String, Vec<Metric>, control::Watched);
-
-async fn parts(session: &Session, to: Option<Recipient>, from: Option<Place>) -> Result<Parts> {
-    let to = || to.clone();
-    // After a restart, the node reports all its events.
-    let watch = control::Watch { from: from.or(Some(Place { run: 0, next: 0 })), wait_ms: 0 };
-    let (report, members, ring, metrics, watched) = tokio::try_join!(
-        session.ask_on(to(), &control::Info {}),
-        session.ask_on(to(), &control::Members {}),
-        session.ask_on(to(), &control::Inspect { points: false }),
-        session.ask_on(to(), &control::Metrics {}),
-        session.ask_on(to(), &watch),
-    )?;
-    Ok((report, members, ring.fingerprint, metrics, watched))
 }
 
 /// Awaits all of them concurrently.

@@ -10,7 +10,7 @@ use clusterluck::hashring::WEIGHT_MAX;
 use clusterluck::netkernel::NodeId;
 
 use crate::args::address;
-use crate::client::{Session, if_known};
+use crate::client::Session;
 use crate::output::{self, Answer};
 use crate::render::text::{STRONG, place};
 
@@ -165,7 +165,7 @@ async fn insert(session: &Session, nodes: Vec<NodeInfo>, weight: Option<u32>, ho
 async fn remove(session: &Session, ids: Vec<String>, how: How) -> Result<Answer> {
     let How { force, wait: Wait { wait } } = how;
     let listed = listed(ids.iter().map(String::as_str));
-    // The removal has its own errors, and the first releases cannot answer this.
+    // A failure of this question is ignored, because the removal has its own errors.
     let others = ids.iter().filter(|id| *id != session.node_id()).cloned().collect();
     let losses =
         session.ask_within(&Risks { ids: others, departure: Departure::ForcedRemove }, CENSUS_TIME).await;
@@ -192,10 +192,9 @@ async fn check_place(session: &Session, given: &NodeInfo) -> Result<()> {
         return Ok(());
     }
     // A name such as `localhost` means what it means on the node, as for `meet`.
-    let is_there =
-        if_known(session.ask_on_within(None, &control::IsAt { node: given.clone() }, LOOKUP_MAX).await)?;
+    let is_there = session.ask_on_within(None, &control::IsAt { node: given.clone() }, LOOKUP_MAX).await?;
     ensure!(
-        is_there == Some(true),
+        is_there,
         "`{}` is at {}, not at {}, according to the node itself: omit the address, or correct it",
         known.id,
         place(&known),

@@ -8,7 +8,7 @@ use clap::Args;
 use clusterluck::control::{self, LinkInfo, NodeReport, TableInfo};
 
 use super::members::round_trip;
-use crate::client::{Session, if_known};
+use crate::client::Session;
 use crate::output::Answer;
 use crate::render::json::{Node, document, each};
 use crate::render::table::{Cell, Table};
@@ -20,7 +20,7 @@ pub(crate) struct Info {}
 impl Info {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let report = session.ask(&control::Info {}).await?;
-        let tables = if_known(session.ask(&control::Tables {}).await)?.unwrap_or_default();
+        let tables = session.ask(&control::Tables {}).await?;
         let mut text = text(&report);
         if !tables.is_empty() {
             write!(text, "\n{}", tables_text(&tables)).expect("a String takes all");

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use clusterluck::control::{self, Failure};
+use clusterluck::control;
 
 use super::Target;
 use crate::client::Session;
@@ -97,21 +97,10 @@ impl Ping {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let answer = session.ask(&control::Ping {}).await?;
         if self.ready
-            && let Some(obstacle) = obstacle(session).await?
+            && let Some(obstacle) = session.ask(&control::Ready {}).await?.obstacle
         {
             bail!("`{}` answers and is not ready: {obstacle}", session.node_id());
         }
         Ok(Answer::new(&answer, format!("{GOOD}{answer}{GOOD:#} from `{}`", session.node_id())))
-    }
-}
-
-/// Why the node is not ready. A node of an older release reports only whether it is in a ring.
-async fn obstacle(session: &Session) -> Result<Option<String>> {
-    match session.ask(&control::Ready {}).await {
-        Err(error) if matches!(error.downcast_ref(), Some(Failure::UnknownCommand { .. })) => {
-            let is_member = session.ask(&control::Has { id: session.node_id().to_owned() }).await?;
-            Ok((!is_member).then(|| "it is in no ring".to_owned()))
-        }
-        answer => Ok(answer?.obstacle),
     }
 }

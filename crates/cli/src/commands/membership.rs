@@ -11,8 +11,8 @@ use clusterluck::netkernel::{Address, NodeId};
 use super::change::{Wait, spread};
 use super::ok_to_stop::RiskDocument;
 use crate::args::{address, seed};
-use crate::client::{Session, if_known};
-use crate::output::{self, Answer, Progress};
+use crate::client::Session;
+use crate::output::{Answer, Progress};
 use crate::render::json::{document, each};
 use crate::render::text::{NOTE, STRONG, printable};
 
@@ -93,13 +93,7 @@ impl Leave {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let (id, force) = (session.node_id(), self.force);
         let text = format!("{STRONG}{id}{STRONG:#} is in no ring now");
-        let Some(departed) = if_known(depart(session, None, force).await)? else {
-            session.change_within(&control::Leave { force }, false, OLD_HAND_OVER_TIMEOUT).await?;
-            output::warn(&format!(
-                "`{id}` runs an older release, which does not confirm that its tables were handed over"
-            ));
-            return Ok(Answer::done(text));
-        };
+        let departed = depart(session, None, force).await?;
         if departed.risks.is_empty() {
             return Ok(Answer::done(text));
         }
@@ -140,6 +134,4 @@ pub(crate) async fn depart(session: &Session, member: Option<&str>, force: bool)
 
 /// The node itself fails the leave when its hand-over stalls.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3_600);
-/// A node of an older release waits 30 s for its tables, 30 s for its keys, and 5 s for an acknowledgement of its leave.
-const OLD_HAND_OVER_TIMEOUT: Duration = Duration::from_secs(66);
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);

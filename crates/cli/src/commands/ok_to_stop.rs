@@ -3,14 +3,14 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
 use clusterluck::control::{Departure, Risk, RiskKind, Risks};
 use clusterluck::netkernel::NodeId;
 use tokio::time::Instant;
 
 use crate::args::duration;
-use crate::client::{Session, if_known};
+use crate::client::Session;
 use crate::output::{Answer, Progress};
 use crate::render::json::{document, each};
 use crate::render::text::{BAD, GOOD, STRONG, printable};
@@ -35,14 +35,7 @@ impl OkToStop {
         let risks = loop {
             // A busy node may use all the time that the operator has given.
             let within = CENSUS_WITHIN + deadline.saturating_duration_since(Instant::now());
-            let risks = if_known(session.ask_on_within(None, &question, within).await)?.with_context(
-                || {
-                    format!(
-                        "`{}` runs an older release, which does not support this check: ask an upgraded member",
-                        session.node_id()
-                    )
-                },
-            )?;
+            let risks = session.ask_on_within(None, &question, within).await?;
             match risks.first() {
                 Some(risk) if Instant::now() < deadline => {
                     progress.show(format!("waiting: {}", risk.message));

@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use clusterluck::control::{self, NodeInfo};
 
-use crate::client::{Session, if_known};
+use crate::client::Session;
 use crate::output::Answer;
 use crate::render::json::{Node, document, each};
 use crate::render::table::Table;
@@ -25,7 +25,7 @@ pub(crate) struct Owner {
 impl Owner {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let key = self.of_key.into_encoded_bytes();
-        let active = if_known(session.ask(&control::Active { key: key.clone() }).await)?.unwrap_or_default();
+        let active = session.ask(&control::Active { key: key.clone() }).await?;
         let mut holders = session.ask(&control::Owner { key, replicas: self.replicas }).await?;
         let owners = holders.len();
         for active in &active {

@@ -100,7 +100,7 @@ pub(crate) struct Start {
     #[arg(value_parser = Trimmed(Location))]
     archive: Option<Archive>,
 
-    /// Keep the durable store at its version, so that all nodes can still be rolled back to the previous release
+    /// Keep the durable store at the version of the previous release, so that all nodes can still be rolled back; an older store fails the start
     #[arg(long, env = "CLUSTERLUCK_HOLD_STORE_VERSION", value_parser = Trimmed(variable::boolean))]
     hold_store_version: bool,
 

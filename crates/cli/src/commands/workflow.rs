@@ -15,7 +15,6 @@ use clap::{Args, Subcommand, value_parser};
 use clusterluck::control::{self, PAGE_ITEMS_MAX, RUNS_MAX, RunChange, RunFilter};
 use clusterluck::workflow::{Overlap, Status};
 
-pub(crate) use self::bulk::named_page;
 use self::bulk::{Change, Filter, Retry, Target};
 use self::documents::{Changed, Retried, Runs, Shown};
 use self::queues::Queue;
@@ -269,7 +268,7 @@ impl Run {
     }
 }
 
-/// The command for a page of runs. If only a status or only a label is given, the most urgent come first, and any release answers.
+/// The command for a page of runs. If only a status or only a label is given, the most urgent come first.
 pub(crate) enum Search {
     Listed(control::ListRuns),
     Filtered(control::FindRuns),
@@ -302,7 +301,7 @@ pub(crate) fn outcome(command: &control::ChangeRun, changed: bool) -> Result<Cha
     );
     ensure!(
         changed || command.change != RunChange::Accept,
-        "nothing was accepted: {run} is not paused for a divergence or a saga, or the store is below version 3"
+        "nothing was accepted: {run} is not paused for a divergence or a saga"
     );
     let says = match &command.change {
         RunChange::Start(_) if changed => format!("started {run}"),

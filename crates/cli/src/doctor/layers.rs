@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 55] = [
+pub(super) const CODES: [&str; 56] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -40,6 +40,7 @@ pub(super) const CODES: [&str; 55] = [
     "disk-low",
     "in-doubt",
     "store-version",
+    "old-members",
     "archive-failing",
     "archive-gap",
     "read-only",
@@ -152,7 +153,7 @@ pub(super) fn catching_up(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
 }
 
 fn statuses(survey: &Survey) -> impl Iterator<Item = (&str, &NodeStatus)> {
-    survey.said().filter_map(|(id, said)| Some((id, said.status.as_ref()?)))
+    survey.said().map(|(id, said)| (id, &said.status))
 }
 
 fn datasets(survey: &Survey) -> impl Iterator<Item = (&str, &Dataset)> {

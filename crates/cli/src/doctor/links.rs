@@ -119,7 +119,8 @@ fn refused_by<'a>(now: &'a Survey, id: &str) -> Vec<&'a str> {
 
 /// Members that do not answer, regardless of their cookie.
 fn away(now: &Survey) -> impl Iterator<Item = (&String, &Surveyed)> {
-    now.members.iter().filter(move |(id, member)| member.said.is_none() && refused_by(now, id).is_empty())
+    let unanswered = now.members.iter().filter(|(_, member)| member.said.is_none() && !member.has_rejected);
+    unanswered.filter(move |(id, _)| refused_by(now, id).is_empty())
 }
 
 /// Responding members that have no link to each other. A partition is reported once, for both sides.

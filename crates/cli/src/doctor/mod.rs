@@ -126,6 +126,7 @@ const CHECKS: &[Check] = &[
     Check { code: "other-ring", severity: Severity::Fault, find: ring::other_ring },
     Check { code: "views-differ", severity: Severity::Fault, find: ring::views_differ },
     Check { code: "keys-differ", severity: Severity::Fault, find: ring::keys_differ },
+    Check { code: "old-release", severity: Severity::Fault, find: ring::old_release },
     Check { code: "disk", severity: Severity::Fault, find: load::disk },
     Check { code: "not-open", severity: Severity::Fault, find: layers::not_open },
     Check { code: "catching-up", severity: Severity::Warning, find: layers::catching_up },

@@ -114,7 +114,6 @@ pub(super) fn tombstones_held(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
     if overdue == 0.0 {
         return Vec::new();
     }
-    // The metric's old name, which every release has.
     let held = now.said().flat_map(|(_, said)| said.samples("gossip_tombstones_blocked_by"));
     let by: BTreeSet<&str> = held.filter_map(|(labels, _)| labels.first().copied()).collect();
     let by: Vec<&str> = by.into_iter().collect();
@@ -157,6 +156,37 @@ pub(super) fn few_members(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
         advice: format!("add members: {REPLICAS} are needed for the default replication factor"),
         ..Found::default()
     }]
+}
+
+/// Members that run a release before [`OLDEST_RELEASE`]. Their handshake does not name it, so no node can refuse them.
+pub(super) fn old_release(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
+    let (mut about, mut evidence) = (Vec::new(), Vec::new());
+    for (id, member) in &now.members {
+        let release = member.said.as_ref().map(|said| said.report.release.as_str());
+        evidence.push(match release {
+            None if member.has_rejected => format!("{id} does not know the query of `doctor`"),
+            // Releases up to 0.1.2 all have this number.
+            Some("0.1.0") => format!("{id} runs 0.1.2 or earlier"),
+            Some(release) if numbers(release).is_some_and(|numbers| numbers < OLDEST_RELEASE) => {
+                format!("{id} runs {release}")
+            }
+            _ => continue,
+        });
+        about.push(id.clone());
+    }
+    if about.is_empty() {
+        return Vec::new();
+    }
+    let verb = if about.len() == 1 { "runs" } else { "run" };
+    let ids: Vec<&str> = about.iter().map(String::as_str).collect();
+    let says = format!("{} {verb} a release before 0.1.6, which cannot work beside this one", listed(&ids));
+    vec![Found { pieces: each(&about), about, says, evidence, advice: UPGRADE.to_owned() }]
+}
+
+/// The three numbers of a release such as `0.1.3+796a545`.
+fn numbers(release: &str) -> Option<[u64; 3]> {
+    let mut numbers = release.split(['.', '+', '-']).map(|number| number.parse().ok());
+    Some([numbers.next()??, numbers.next()??, numbers.next()??])
 }
 
 /// This is normal during a rolling upgrade.
@@ -209,3 +239,8 @@ fn in_ring(surveys: Surveys<'_>) -> Vec<(&str, &Reported)> {
 
 /// As `inspect` counts them.
 const REPLICAS: usize = 3;
+
+/// The oldest release that works beside this one.
+const OLDEST_RELEASE: [u64; 3] = [0, 1, 6];
+const UPGRADE: &str = "upgrade one release at a time, or stop all nodes and start them with the new release: \
+                       see \"From a release before 0.1.6\" on the guide's page Upgrading (docs/pages/upgrading.md)";

@@ -52,11 +52,11 @@ fn link(id: &str) -> LinkInfo {
 fn said(id: &str) -> Reported {
     let others = IDS.iter().filter(|other| **other != id);
     Reported {
-        status: None,
+        status: clusterluck::control::NodeStatus::default(),
         report: NodeReport {
             node: node(id),
             incarnation: 1,
-            release: "0.1.0".to_owned(),
+            release: "0.1.6".to_owned(),
             ring: Some("r".to_owned()),
             members: 5,
             uptime_ms: 3_600_000,
@@ -72,7 +72,9 @@ fn said(id: &str) -> Reported {
 }
 
 fn healthy() -> Survey {
-    let surveyed = |id: &&str| ((*id).to_owned(), Surveyed { node: node(id), said: Some(said(id)) });
+    let surveyed = |id: &&str| {
+        ((*id).to_owned(), Surveyed { node: node(id), said: Some(said(id)), has_rejected: false })
+    };
     let members = IDS.iter().map(surveyed).collect();
     let way = Options::local(&Address::new("ash", 7022).expect("it is an address"), "cookie".into());
     Survey {
@@ -322,6 +324,36 @@ fn a_cluster_that_stands_on_little_is_found() {
     assert_eq!(few, one("few-members", "the ring has 2 members: no key can have more replicas than that"));
     let releases = found(|survey| survey.of("elm").report.release = "0.2.0".to_owned());
     assert_eq!(releases, one("releases", "members run different releases"));
+}
+
+#[test]
+fn a_member_of_a_release_before_0_1_6_is_a_fault() {
+    let old = |survey: &Survey| {
+        let findings = examine(Surveys { now: survey, before: None });
+        findings.into_iter().find(|finding| finding.code == "old-release")
+    };
+    let mut survey = healthy();
+    for release in ["0.1.6+6b04c2f.dirty", "0.1.10", "0.2.0", "1.0.0-rc.1", "a fork"] {
+        survey.of("elm").report.release = release.to_owned();
+        assert_eq!(old(&survey), None, "{release}");
+    }
+    survey.of("dogwood").report.release = "0.1.0".to_owned();
+    survey.of("elm").report.release = "0.1.5+e793f69".to_owned();
+    let Finding { severity, found, .. } = old(&survey).unwrap();
+    assert_eq!(severity, Severity::Fault);
+    assert_eq!(found.says, "dogwood and elm run a release before 0.1.6, which cannot work beside this one");
+    assert_eq!(found.evidence, ["dogwood runs 0.1.2 or earlier", "elm runs 0.1.5+e793f69"]);
+    assert!(found.advice.contains("one release at a time") && found.advice.contains("Upgrading"));
+}
+
+#[test]
+fn a_member_that_rejects_the_query_is_old_and_not_silent() {
+    let rejected = found(|survey| {
+        let elm = survey.members.get_mut("elm").unwrap();
+        (elm.said, elm.has_rejected) = (None, true);
+    });
+    let says = "elm runs a release before 0.1.6, which cannot work beside this one";
+    assert_eq!(rejected, one("old-release", says));
 }
 
 /// The codes of what is found in the second of two surveys, and whether that is all there is.

@@ -1,16 +1,15 @@
 //! What the command line says to nodes of other releases.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use clusterluck::netkernel::{
-    Config, Cookie, Dispatch, Kernel, Net, NodeId, Noise, Peer, Refusal, Responder, Role, ServerName,
+    Config, Cookie, Dispatch, Kernel, Net, NodeId, Noise, Peer, Refusal, Responder, ServerName,
 };
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::support::{Node, Place, Run, eventually, in_time};
+use crate::support::{Place, in_time};
 
 /// A node of another release: whatever it is asked, it gives this answer.
 struct OtherRelease(Vec<u8>);
@@ -35,46 +34,6 @@ impl Dispatch for Hung {
 
     fn call(&self, _from: &Arc<Peer>, _server: &ServerName, _body: Bytes, responder: Responder) {
         self.0.try_send(responder).expect("one is asked at a time");
-    }
-}
-
-/// Queues each command, for [`as_older_release`].
-struct Relay(mpsc::Sender<(Bytes, Responder)>);
-
-impl Dispatch for Relay {
-    fn cast(&self, _from: &Arc<Peer>, _server: &ServerName, _body: Bytes) -> Result<(), Refusal> {
-        Err(Refusal::NoProc)
-    }
-
-    fn call(&self, _from: &Arc<Peer>, _server: &ServerName, body: Bytes, responder: Responder) {
-        self.0.try_send((body, responder)).expect("few commands are under way");
-    }
-}
-
-/// Runs the command line against `node`, through a relay that does not know one command.
-async fn as_older_release(place: &Place, node: &Node<'_>, unknown: &str, arguments: &[&str]) -> Run {
-    let (queue, mut commands) = mpsc::channel(16);
-    let (relay, patience) = (node_of(place, Relay(queue)).await, Duration::from_secs(60));
-    let cookie = Cookie::read_file(place.cookie()).unwrap();
-    let operator = Config::builder(NodeId::new("operator").unwrap(), Noise::new(&cookie)).role(Role::Control);
-    let operator = Kernel::bind(operator.build().unwrap()).await.unwrap();
-    operator.serve(Arc::new(OtherRelease(Vec::new())));
-    let address = format!("127.0.0.1:{}", node.port).parse().unwrap();
-    let id = operator.dial(&address, None, patience).await.unwrap().id;
-    let relaying = async {
-        while let Some((body, responder)) = commands.recv().await {
-            // A request begins with the protocol's version and the command's name.
-            responder.reply(match body[1..].starts_with(&sized(unknown)) {
-                true => unknown_command(unknown).into(),
-                false => operator.call(&id, &ServerName::control(), body, patience).await.unwrap(),
-            });
-        }
-    };
-    let (port, cookie) = (relay.local().address.port().to_string(), place.cookie().display().to_string());
-    let line = [&["-p", &port, "--cookie-file", &cookie], arguments].concat();
-    tokio::select! {
-        run = place.run(&line) => run,
-        () = relaying => unreachable!("the relay keeps the queue open"),
     }
 }
 
@@ -123,29 +82,19 @@ async fn an_older_node_says_which_commands_it_lacks() {
     assert_eq!(run.document()["error"]["advice"], advice);
 }
 
+#[tier::slow]
 #[tokio::test]
-async fn a_plan_that_removes_a_member_with_data_is_not_committed_through_an_older_node() {
+async fn doctor_says_how_to_upgrade_a_member_that_rejects_its_query() {
     let place = Place::new();
-    let one = place.node("n1", &["--table", "t"]).await;
-    let _two = place.node("n2", &["--table", "t", "--meet", &format!("127.0.0.1:{}", one.port)]).await;
-    eventually("n1 reaches n2", async || one.data(&["members"]).await[1]["connected"] == true).await;
-    let plan = place.path().join("plan").display().to_string();
-    one.data(&["ring", "plan", "--remove=n2", "-o", &plan]).await;
-    let refused = as_older_release(&place, &one, "risks", &["ring", "commit", &plan]).await.failure();
-    assert!(refused.starts_with("`n2` keeps data, and `other` runs an older release"), "{refused}");
-    assert_eq!(one.data(&["has", "n2"]).await, true);
-}
-
-#[tokio::test]
-async fn top_lists_a_member_of_an_older_release_and_measures_the_others() {
-    let place = Place::new();
-    // The relay has this id, so questions to this member are not forwarded.
-    let old = place.node("other", &[]).await;
-    let _new = place.node("recent", &["--meet", &format!("127.0.0.1:{}", old.port)]).await;
-    eventually("they have met", async || old.data(&["members"]).await[1]["connected"] == true).await;
-    let top = ["--timeout", "60s", "top", "-n", "1", "--interval", "100ms"];
-    let members = &as_older_release(&place, &old, "activity", &top).await.document()["data"]["members"];
-    assert_eq!([&members[0]["state"], &members[1]["state"]], ["old_release", "measured"]);
+    let old = node_that_answers(&place, unknown_command("observe")).await;
+    let node = place.node("n1", &[]).await;
+    node.data(&["insert", "other", "127.0.0.1", &old.local().address.port().to_string()]).await;
+    let report = node.run(&["doctor"]).await.document();
+    let findings = report["data"]["findings"].as_array().unwrap();
+    let finding = findings.iter().find(|finding| finding["code"] == "old-release");
+    let finding = finding.unwrap_or_else(|| panic!("{report}")).to_string();
+    assert!(finding.contains("other runs a release before 0.1.6"), "{finding}");
+    assert!(finding.contains("one release at a time, or stop all nodes"), "{finding}");
 }
 
 #[tokio::test]

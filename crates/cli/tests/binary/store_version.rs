@@ -1,14 +1,69 @@
 //! The version and the replication factor of the durable store, as an operator changes them.
 
-use rustix::process::Signal;
+use std::collections::BTreeSet;
+use std::fs;
+
 use serde_json::json;
 
-use crate::support::{Place, eventually, finished};
+use crate::support::{Place, Run, eventually, finished, in_time};
 use crate::terminal::Terminal;
+
+#[tokio::test]
+async fn an_old_folder_fails_the_start_under_the_hold_and_opens_without_it() {
+    let place = Place::new();
+    let (data, golden) =
+        (place.path().join("n1"), concat!(env!("CARGO_MANIFEST_DIR"), "/../clusterluck/tests/golden"));
+    let folder = data.join("durable");
+    fs::create_dir_all(&folder).unwrap();
+    for name in ["journal.redb", "journal.wal", "state.redb"] {
+        let packed = fs::read(format!("{golden}/0.1.2/{name}.zlib")).unwrap();
+        fs::write(folder.join(name), miniz_oxide::inflate::decompress_to_vec_zlib(&packed).unwrap()).unwrap();
+    }
+    let files = || BTreeSet::from_iter(fs::read_dir(&folder).unwrap().map(|file| file.unwrap().file_name()));
+    let (files_before, log_before) = (files(), fs::read(folder.join("journal.wal")).unwrap());
+    let (data, cookie) = (data.display().to_string(), place.cookie().display().to_string());
+    let store = ["--durable", "n1", "--data-dir", &data];
+    let held = [
+        "--json",
+        "start",
+        "n1",
+        "--listen",
+        "127.0.0.1:0",
+        "--cookie-file",
+        &cookie,
+        "--hold-store-version",
+    ];
+    // The second start still finds version 1.
+    for _ in 0..2 {
+        let output = in_time(place.binary().args(held).args(store).output()).await.unwrap();
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        let cause = Run::from(output).failure();
+        assert!(
+            cause.contains("has version 1 of the store") && cause.contains("--hold-store-version"),
+            "{cause}"
+        );
+        assert_eq!(files(), files_before);
+        assert!(fs::read(folder.join("journal.wal")).unwrap() == log_before);
+    }
+
+    let node = place.node("n1", &store).await;
+    eventually("the store serves at the current version", async || {
+        let store = &node.run(&["durable"]).await.document()["data"];
+        let shards = store["shards"].as_array();
+        store["version"] == 5
+            && shards.is_some_and(|shards| shards.iter().all(|shard| shard["serving"] == true))
+    })
+    .await;
+    // The last key was only in the write-ahead log.
+    for key in ["key 0", "late"] {
+        let stored = node.data(&["durable", "get", "diaries", key]).await;
+        assert!(stored["type"] == "diary@1", "{stored}");
+    }
+}
 
 #[tier::slow]
 #[tokio::test]
-async fn a_held_version_rises_after_a_restart_and_the_factor_falls_only_when_confirmed() {
+async fn a_new_store_is_current_under_the_hold_and_the_factor_falls_only_when_confirmed() {
     let place = Place::new();
     let ports = [(); 3].map(|()| place.reserve_port());
     let start = async |id: &str, port: &str, more: &[&str]| {
@@ -22,13 +77,7 @@ async fn a_held_version_rises_after_a_restart_and_the_factor_falls_only_when_con
         let shown = finished(place.towards(port).arg("durable")).await.document();
         json!([shown["data"]["version"], shown["data"]["outdated"]]) == expected
     };
-    eventually("only ash holds the version", async || shows(&ports[1], json!([1, ["ash"]])).await).await;
-    let refusal = ash.run(&["durable", "split", "0", "--yes"]).await.failure();
-    assert!(refusal.contains("hold the version") && refusal.contains("`ash`"), "{refusal}");
-    ash.signal(Signal::TERM);
-    assert!(ash.ended().await.0);
-    let ash = start("ash", &ports[0], &[]).await;
-    eventually("the version has risen", async || shows(&ports[0], json!([5, []])).await).await;
+    eventually("nobody is outdated", async || shows(&ports[1], json!([5, []])).await).await;
 
     for (switch, grows) in [("on", true), ("off", false)] {
         assert_eq!(ash.data(&["durable", "grow", switch]).await, json!({"grows": grows}));

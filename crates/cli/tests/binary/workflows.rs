@@ -148,7 +148,7 @@ async fn a_divergence_is_shown_and_accepted(place: &Place, node: &Node<'_>, shop
         eventually("the run pauses", async || has(key, "reason", "in a replay").await).await;
     }
     let drawn = run(node, "show payrolls may --text").await.out;
-    for part in ["v1.2, lenient rules", r#"→ "<b>ada""#, "✗ set aside go", "`workflow accept`"] {
+    for part in ["v1.2, strict rules", r#"→ "<b>ada""#, "✗ set aside go", "`workflow accept`"] {
         assert!(drawn.contains(part), "no {part} in {drawn}");
     }
     data(node, "accept payrolls may").await;
@@ -160,7 +160,7 @@ async fn a_divergence_is_shown_and_accepted(place: &Place, node: &Node<'_>, shop
     browser.click("Workflows").await;
     browser.click("paused").await;
     browser.click("june").await;
-    let text = browser.shows(&["v1.2, lenient rules", r#"→ "<b>ada""#, "was set aside"]).await;
+    let text = browser.shows(&["v1.2, strict rules", r#"→ "<b>ada""#, "was set aside"]).await;
     assert!(!text.contains("↳ →"), "{text}");
     browser.run("window.confirm = () => true").await;
     browser.click("Accept and go on").await;

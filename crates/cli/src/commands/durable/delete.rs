@@ -1,13 +1,13 @@
 //! `durable delete`.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use clusterluck::control::{DeleteKeys, DeletePrefix, InspectKey, KeyPage, ListDurableKeys, PAGE_ITEMS_MAX};
 
 use super::ask;
 use super::documents::Deleted;
-use crate::client::{Session, if_known};
+use crate::client::Session;
 use crate::confirmation::Confirmation;
 use crate::output::Answer;
 use crate::progress_bar::ProgressBar;
@@ -76,12 +76,7 @@ impl Delete {
     /// Messages may have begun some keys again.
     async fn delete_leftovers(&self, session: &Session) -> Result<u64> {
         let prefix = self.prefix.clone().expect("the arguments have a key or a prefix");
-        let deleted = if_known(ask(session, DeletePrefix { kind: self.kind.clone(), prefix }).await)?;
-        ensure!(
-            deleted.is_some() || self.count(session).await? == 0,
-            "some keys have come back, and the node runs an earlier release: repeat the command"
-        );
-        Ok(deleted.unwrap_or(0))
+        ask(session, DeletePrefix { kind: self.kind.clone(), prefix }).await
     }
 
     async fn count(&self, session: &Session) -> Result<u64> {

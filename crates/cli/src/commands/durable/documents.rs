@@ -19,9 +19,9 @@ document! {
         /// The replication factor.
         copies: u32,
         shards: Vec<Shard> = each(&store.shards, Shard::new),
-        /// The version of the store on the queried node. Release 0.1.2 opens only version 1, and 0.1.3 up to 2.
-        version: u32 = store.version.max(1),
-        /// The nodes that run an earlier release, hold the version or lack disk space for it, or that are down while it has not risen.
+        /// The version of the store on the queried node.
+        version: u32,
+        /// The nodes that run an earlier release or hold the version, or that are down while it has not risen.
         outdated: Vec<String>,
         /// How far the archive is behind the shards that the queried node leads; null: it has no archive.
         archive_lag_ms: Option<u64>,
@@ -35,7 +35,7 @@ document! {
         serving: bool = shard.is_serving,
         keys: u64,
         replicas: Vec<Replica> = each(&shard.replicas, Replica::new),
-        /// It owns one in 2^depth of all keys; null from release 0.1.3.
+        /// It owns one in 2^depth of all keys.
         depth: Option<u8>,
         /// Whether it splits by itself.
         grows: bool,

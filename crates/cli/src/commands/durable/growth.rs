@@ -35,9 +35,8 @@ pub(super) struct Grow {
 impl Split {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         let shard = self.shard;
-        let depth = find(session, shard).await?.depth.with_context(|| {
-            format!("`{}` runs an older release, which cannot split a shard", session.node_id())
-        })?;
+        let depth =
+            find(session, shard).await?.depth.context("the node does not report the depth of the shard")?;
         if !self.yes {
             confirm(&format!("shard {shard} gives half of its keys to a new shard, and shards never merge"))?;
         }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, anyhow};
 use clusterluck::control::{self, Dataset, Departure, MemberInfo, Recipient, Replication, Risk, RiskKind};
 use clusterluck::hashring::{HashRing, Placement};
 
 use super::plan::Step;
-use crate::client::{Session, if_known};
+use crate::client::Session;
 use crate::commands::ok_to_stop::CENSUS_WITHIN;
 use crate::render::json::{document, each};
 use crate::render::text::{count, listed, printable};
@@ -100,16 +100,7 @@ pub(super) async fn risks(session: &Session, steps: &[Step]) -> Result<Vec<Risk>
     let removed =
         steps.iter().filter_map(|step| if let Step::Remove { id } = step { Some(id.clone()) } else { None });
     let question = control::Risks { ids: removed.collect(), departure: Departure::Leave };
-    let Some(mut risks) = if_known(session.ask_on_within(None, &question, CENSUS_WITHIN).await)? else {
-        for id in &question.ids {
-            ensure!(
-                write_quorum(session, id).await.is_none(),
-                "`{id}` keeps data, and `{}` runs an older release, which cannot drain it: ask an upgraded member",
-                session.node_id()
-            );
-        }
-        return Ok(Vec::new());
-    };
+    let mut risks = session.ask_on_within(None, &question, CENSUS_WITHIN).await?;
     let unknown = risks.iter().filter(|risk| risk.kind == RiskKind::Unknown).count();
     // Absent members may only be stopped. Together they must not be the quorum of a key.
     if unknown > 0 {
@@ -136,23 +127,15 @@ pub(super) async fn planned_risks(session: &Session, steps: &[Step]) -> Vec<Stri
 
 /// The fewest replicas that acknowledge a write of a member's data. `None` if it keeps none, or does not answer.
 async fn write_quorum(session: &Session, id: &str) -> Option<usize> {
-    let member = || Some(Recipient::Node(id.to_owned()));
-    if let Ok(status) = session.ask_on(member(), &control::Status {}).await {
-        let quorum = |dataset: &Dataset| match dataset.replication {
-            Replication::Ring { replicas } => replicas as usize / 2 + 1,
-            Replication::Shards => {
-                dataset.replica_sets.first().map_or(USUAL_QUORUM, |set| set.nodes.len() / 2 + 1)
-            }
-            _ => USUAL_QUORUM,
-        };
-        return status.datasets.iter().map(quorum).min();
-    }
-    // A release without that command has only these layers, and shows them in its metrics.
-    let metrics = session.ask_on(member(), &control::Metrics {}).await;
-    let layers = ["clusterluck_table_", "clusterluck_keyed_", "clusterluck_lock_"];
-    let keeps_data =
-        metrics.iter().flatten().any(|metric| layers.iter().any(|layer| metric.name.starts_with(layer)));
-    keeps_data.then_some(USUAL_QUORUM)
+    let status = session.ask_on(Some(Recipient::Node(id.to_owned())), &control::Status {}).await.ok()?;
+    let quorum = |dataset: &Dataset| match dataset.replication {
+        Replication::Ring { replicas } => replicas as usize / 2 + 1,
+        Replication::Shards => {
+            dataset.replica_sets.first().map_or(USUAL_QUORUM, |set| set.nodes.len() / 2 + 1)
+        }
+        _ => USUAL_QUORUM,
+    };
+    status.datasets.iter().map(quorum).min()
 }
 
 /// Two of three replicas.

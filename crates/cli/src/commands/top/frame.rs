@@ -5,7 +5,7 @@ use unicode_width::UnicodeWidthStr;
 
 use crate::activity::{Rate, Rates, State};
 use crate::render::table::{Cell, Table};
-use crate::render::text::{BAD, FAINT, NOTE, STRONG, count, counted, fitted, printable, time};
+use crate::render::text::{BAD, FAINT, STRONG, count, counted, fitted, printable, time};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Size {
@@ -83,7 +83,6 @@ fn members(rates: &Rates, rows: usize, name: Name<'_>) -> Table {
         let remark = match state {
             State::Measured => Cell::from(""),
             State::New => Cell::styled("measuring", FAINT),
-            State::OldRelease => Cell::styled("older release: not measured", NOTE),
             State::Silent => Cell::styled("no answer", BAD),
         };
         let [rate, errors, median, tail] =

@@ -111,7 +111,7 @@ fn servers(on: &str, said: &Reported) -> Vec<Value> {
 fn data(survey: &Survey) -> Value {
     let mut subjects: BTreeMap<&str, Vec<(&str, &Dataset)>> = BTreeMap::new();
     for (id, said) in survey.said() {
-        for dataset in said.status.iter().flat_map(|status| &status.datasets) {
+        for dataset in &said.status.datasets {
             subjects.entry(&dataset.subject).or_default().push((id, dataset));
         }
     }

@@ -11,7 +11,7 @@ use clusterluck::control::{
 use serde_json::{Value, json};
 
 use crate::activity::{self, Rate, RateDocument, Rates, RatesDocument, Round, is_call};
-use crate::client::{Session, if_known};
+use crate::client::Session;
 use crate::commands::durable::documents::Replica;
 use crate::commands::groups::Group;
 use crate::commands::locks::Voter;
@@ -116,7 +116,7 @@ impl<'a> Asking<'a> {
 fn having(survey: &Survey, wanted: fn(Replication) -> bool) -> impl Iterator<Item = &str> {
     let has =
         move |status: &control::NodeStatus| status.datasets.iter().any(|dataset| wanted(dataset.replication));
-    survey.said().filter(move |(_, said)| said.status.as_ref().is_some_and(has)).map(|(id, _)| id)
+    survey.said().filter(move |(_, said)| has(&said.status)).map(|(id, _)| id)
 }
 
 /// Each shard as its leader sees it, because only the leader knows the lag. Otherwise the view with the highest term is used.
@@ -170,7 +170,7 @@ impl Directory {
         // The member that the page talks to comes last, and so it is preferred.
         let members = survey.said().chain(survey.on(&survey.by).map(|said| (survey.by.as_str(), said)));
         for (id, said) in members {
-            for dataset in said.status.iter().flat_map(|status| &status.datasets) {
+            for dataset in &said.status.datasets {
                 match dataset.replication {
                     Replication::Ring { .. } => drop(tables.insert(&dataset.subject, id.to_owned())),
                     Replication::Voters => directory.locks = Some(id.to_owned()),
@@ -196,10 +196,8 @@ impl Directory {
     /// Each layer's data for a key. It starts no server and changes nothing. A layer that fails is listed with its error.
     pub(super) async fn find(&self, session: &Session, key: &str) -> Value {
         let mut found = Found(Vec::new());
-        let active = async {
-            Ok(if_known(session.ask(&control::Active { key: key.into() }).await)?.unwrap_or_default())
-        };
-        for control::ActiveKey { kind, node, .. } in found.or_error("keyed", active.await) {
+        let active = session.ask(&control::Active { key: key.into() }).await;
+        for control::ActiveKey { kind, node, .. } in found.or_error("keyed", active) {
             let state = session
                 .ask_on(on(&node.id), &control::KeyState { kind: kind.clone(), key: key.into() })
                 .await;

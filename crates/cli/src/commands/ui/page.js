@@ -199,16 +199,14 @@ function plot(lines, label, missing) {
 function showRates() {
   // The plots take their size from the screen.
   if (!$("plots").clientWidth) return;
-  const { series, members, hot_keys } = now.application.activity, blue = "rgb(var(--fill))";
+  const { series, hot_keys } = now.application.activity, blue = "rgb(var(--fill))";
   $("plots").replaceChildren(plot([["per second", blue, "per_second"], ["errors", "var(--bad)", "errors_per_second"]], perSecond, 0),
     plot([["p50", blue, "p50_seconds"], ["p99", "var(--note)", "p99_seconds"]], time, null));
-  const old = members.filter(({ state }) => state === "old_release").map(({ id }) => id);
   fill("series", ["layer", "name", "operation", ">per second", ">p50", ">p99", ">pending", "errors per second"], series.map(({ layer, name, operation, rate }) =>
     make("tr", {}, cell(layer.replace("_", " "), "faint"), nameCell(name), cell(operation, "name"), cell(perSecond(rate.per_second), "n"),
       cell(time(rate.p50_seconds), "n"), cell(time(rate.p99_seconds), "n"), cell(String(rate.pending), "n"),
       cell(Object.entries(rate.errors).map(([error, rate]) => `${perSecond(rate)} ${error}`).join(", "), "bad"))), "no recent calls or operations");
   if (now.silent.length) $("series").append(remark(`not measured, because they do not answer: ${now.silent.join(", ")}`));
-  if (old.length) $("series").append(remark(`not measured, because of an older release: ${old.join(", ")}`));
   fill("hot", ["key", "kind", "on", ">per second", ">waiting"], hot_keys.map(({ key, kind, on, per_second, waiting }) =>
     make("tr", {}, nameCell(key, link("find", { key }, key)), cell(kind), cell(on), cell(perSecond(per_second), "n"), cell(waiting ?? "–", "n"))), "no hot keys");
 }
@@ -216,7 +214,7 @@ function showRates() {
 function showParts() {
   const { shards, locks, groups, groups_total } = now.application;
   const lag = ({ id, voter = true, behind }) => `${id}${voter ? "" : " (learner)"}${behind === null ? " ?" : behind ? ` −${whole(behind)}` : ""}`;
-  const share = ({ depth, split_bytes, split_obstacle }) => [depth === null ? "" : `1/${2 ** depth}`,
+  const share = ({ depth, split_bytes, split_obstacle }) => [`1/${2 ** depth}`,
     split_obstacle ? `cannot split: ${split_obstacle}` : split_bytes === null ? "" : `splitting, ${whole(Math.floor(split_bytes / 2 ** 20))} MiB copied`].filter(Boolean).join(", ");
   fill("shards", [">shard", "leader", ">keys", "share of all keys", "replicas, and entries behind"], shards.map(({ shard, leader, serving, keys, replicas, ...split }) =>
     make("tr", {}, cell(shard, "n"), cell(leader ? `${leader}${serving ? "" : ", not serving"}` : "none", serving ? "" : "bad"),

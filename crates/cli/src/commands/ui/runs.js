@@ -11,7 +11,7 @@ async function countRuns({ kind = "", prefix = "", since = "", until = "" }) {
 }
 
 async function runsView(query) {
-  // A node of release 0.1.3 cannot count.
+  // The list is shown even if the count fails.
   const counting = countRuns(query).catch(() => ({ counts: {} }));
   const { runs, next, kinds, now: at } = await read("workflows", query), { counts, max, isPartial } = await counting, chosen = $("flow").value;
   if (`${kinds}` !== `${[...$("flow").options].map(option => option.value)}`) {

@@ -15,7 +15,7 @@ use crate::clock::{rfc_3339, typed_ms};
 use crate::commands::durable::documents::Json;
 use crate::commands::workflow::documents::{Queue, Queues, Runs, Shown};
 use crate::commands::workflow::queues::parsed_rate;
-use crate::commands::workflow::{Run, Search, checked, named_page, outcome, replies, resume};
+use crate::commands::workflow::{Run, Search, checked, outcome, replies, resume};
 use crate::render::json::each;
 
 /// A valid request.
@@ -128,11 +128,9 @@ impl Request {
                     &resume::outcome(&command, ask(session, member, &command).await?).map_err(rejected)?,
                 )?
             }
-            Self::ChangeAll(command, id) => {
-                let answer = match named_page(&command, id.as_deref()) {
-                    Some(named) => ask(session, member, &named).await?,
-                    None => ask(session, member, &command).await?,
-                };
+            Self::ChangeAll(change, id) => {
+                let command = control::ChangeRunsOnce { change, id };
+                let answer = ask(session, member, &command).await?;
                 let control::RunsChanged {
                     changed, unchanged, already_changed, refused, refusals, next, ..
                 } = answer;
@@ -143,8 +141,8 @@ impl Request {
                     "refused": refused,
                     "refusals": refusals,
                     "next": next,
-                    "since": command.filter.since_ms.map(rfc_3339),
-                    "until": command.filter.until_ms.map(rfc_3339),
+                    "since": command.change.filter.since_ms.map(rfc_3339),
+                    "until": command.change.filter.until_ms.map(rfc_3339),
                 });
                 page.to_string()
             }

@@ -234,15 +234,6 @@ async fn matching(session: &Session, kind: &str, filter: &RunFilter) -> Result<u
     }
 }
 
-/// The request for a page that a node of release 0.1.4 must reject. It knows no ids, and with only times it would rewind runs twice.
-pub(crate) fn named_page(page: &control::ChangeRuns, id: Option<&str>) -> Option<control::ChangeRunsOnce> {
-    let control::ChangeRuns { filter, action, .. } = page;
-    let repeats_effects = matches!(action, RunsAction::Resume(choices) if choices.from.is_some() || !choices.repeated.is_empty());
-    let spans_statuses = filter.status.is_none() && filter.label.is_none() && !is_only_prefix(filter);
-    (id.is_some() || (repeats_effects && spans_statuses))
-        .then(|| control::ChangeRunsOnce { change: page.clone(), id: id.map(str::to_owned) })
-}
-
 fn is_only_prefix(filter: &RunFilter) -> bool {
     *filter == RunFilter { prefix: filter.prefix.clone(), ..RunFilter::default() }
 }
@@ -258,10 +249,8 @@ async fn apply(
     loop {
         let done = tally.changed + tally.unchanged + tally.refused;
         bar.show(done, tally.matched, || format!("{} of {}", count(done), counted(tally.matched, "run")));
-        let page = match named_page(&command, id) {
-            Some(named) => ask(session, named).await?,
-            None => ask(session, command.clone()).await?,
-        };
+        let page = control::ChangeRunsOnce { change: command.clone(), id: id.map(str::to_owned) };
+        let page = ask(session, page).await?;
         tally.changed += page.changed;
         tally.already_changed += page.already_changed;
         tally.unchanged += page.unchanged;
