@@ -39,10 +39,8 @@ pub enum Layer {
     Archived,
     /// The same, with its archive in [`BUCKET`]. The nodes inherit the `AWS_` variables.
     ArchivedToS3,
-    /// A durable store with the kinds of [`shelf`]. One that is held at version 1 stores its states in postcard.
-    Collections {
-        holds_version: bool,
-    },
+    /// A durable store with the kinds of [`shelf`].
+    Collections,
     /// A durable store with the kinds of [`account`].
     Accounts,
     /// A durable store with the counters, the accounts, the carts, and the workflows of [`flows`].
@@ -168,9 +166,7 @@ impl Nodes {
     fn spawn(&self, index: usize, seed: Option<&String>) -> Result<(Process, String), Failure> {
         let layer = match self.layer {
             Layer::Durable { shards } => shards.to_string(),
-            Layer::Collections { holds_version } => {
-                if holds_version { "held" } else { "collections" }.to_owned()
-            }
+            Layer::Collections => "collections".to_owned(),
             Layer::Archived => "archived".to_owned(),
             Layer::ArchivedToS3 => "s3".to_owned(),
             Layer::Accounts => "accounts".to_owned(),
@@ -237,9 +233,7 @@ fn app_of(layer: &str, folder: &Path) -> Result<Option<App>, Failure> {
     let archived = |archive| App::new().settings(Settings::growing).archive(archive).server(counters);
     Ok(Some(match layer {
         "locks" | "table" => return Ok(None),
-        "collections" | "held" => shelf::declare(
-            App::new().settings(|settings| settings.hold_version(layer == "held")).server(counters),
-        ),
+        "collections" => shelf::declare(App::new().server(counters)),
         "archived" => archived(Archive::folder(folder.join(ARCHIVE))),
         "s3" => archived(BUCKET.parse()?),
         "accounts" => App::new()

@@ -1,4 +1,4 @@
-//! Logs, indexes and the stored encoding, each beside a plain write or read of the same store.
+//! Logs and indexes, each beside a plain write or read of the same store.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,14 +27,14 @@ struct Work<'a> {
 
 type Operation = Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>>;
 
-pub async fn start(holds_version: bool) -> Result<Store, Failure> {
-    let store = Store::connect(Nodes::start(3, Layer::Collections { holds_version })?).await?;
+pub async fn start() -> Result<Store, Failure> {
+    let store = Store::connect(Nodes::start(3, Layer::Collections)?).await?;
     store.create(0..KEYS).await?;
     Ok(store)
 }
 
 pub async fn log(options: &Options) -> Result<(), Failure> {
-    let store = start(false).await?;
+    let store = start().await?;
     let (servers, shelves) = (&store.nodes.processes[..], store.client.durable::<Shelf>(shelf::KIND));
     fill(&shelves, "short", 1_000, VALUE_BYTES).await?;
     fill(&shelves, "long", MILLION, VALUE_BYTES).await?;
@@ -85,7 +85,7 @@ pub async fn log(options: &Options) -> Result<(), Failure> {
 }
 
 pub async fn index(options: &Options) -> Result<(), Failure> {
-    let store = start(false).await?;
+    let store = start().await?;
     let (servers, indexed) =
         (&store.nodes.processes[..], store.client.durable::<Counter>(shelf::INDEXED_KIND));
     let (creating, began) = (indexed.clone(), Instant::now());
@@ -113,17 +113,8 @@ pub async fn index(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-pub async fn encoding(options: &Options) -> Result<(), Failure> {
-    let (held, current) = (start(true).await?, start(false).await?);
-    let stores =
-        [("64 callers write, without field names", &held), ("64 callers write, with field names", &current)];
-    let writes =
-        stores.map(|(name, store)| plain(name, &store.nodes.processes, &store.counters, KEYS, Command::Add));
-    beside_first(CALLERS, &writes, options).await
-}
-
 pub async fn gigabyte() -> Result<(), Failure> {
-    let store = start(false).await?;
+    let store = start().await?;
     let shelves = store.client.durable::<Shelf>(shelf::FLEETING_KIND);
     let resident = || store.nodes.processes.iter().map(Process::resident_mb).collect::<Vec<_>>();
     fill(&shelves, "small", 1, 1).await?;

@@ -15,7 +15,7 @@ use crate::collections::{median, start};
 use crate::store::Store;
 
 pub async fn measure() -> Result<(), Failure> {
-    let store = start(false).await?;
+    let store = start().await?;
     let shelves = store.client.durable::<Shelf>(shelf::KIND);
     let write = paced(async || call(&store.counters, "0".to_owned(), Command::Add).await.map(drop)).await?;
     println!("a plain write after a pause: {write:.2?}");

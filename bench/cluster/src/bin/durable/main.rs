@@ -25,7 +25,6 @@
 //! | `gigabyte` | a key with 1 GB of rows: its load, the nodes' memory, and other keys during its deletion |
 //! | `index` | a page of an index over 1,000,000 keys, and writes that change the index |
 //! | `follow` | the delay of a follower and of a consumer, and 1,000 idle followers |
-//! | `encoding` | writes beside those of a store that is held at version 1, whose states have no field names |
 //!
 //! The default is the rows from `one` to `faults`. The benchmark `scale` has the rates of a large store.
 
@@ -85,7 +84,6 @@ async fn main() -> Result<(), Failure> {
             "gigabyte" => collections::gigabyte().await?,
             "index" => collections::index(&options).await?,
             "follow" => followers::measure().await?,
-            "encoding" => collections::encoding(&options).await?,
             _beside_etcd => {}
         }
     }
@@ -138,7 +136,7 @@ const OTHER_ROWS: [&str; 10] = [
     "restore",
     "peers",
 ];
-const COLLECTION_ROWS: [&str; 5] = ["log", "gigabyte", "index", "follow", "encoding"];
+const COLLECTION_ROWS: [&str; 4] = ["log", "gigabyte", "index", "follow"];
 /// The store's default.
 const SHARDS: u16 = nodes::GROWING;
 const KEYS: usize = 4_096;
