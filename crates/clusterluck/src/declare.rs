@@ -64,8 +64,10 @@ impl Builder {
         })
     }
 
-    /// Keeps the durable store at its version, so that all nodes can still be rolled back to the previous release. One such node is
+    /// Keeps the durable store at the version of the previous release, so that all nodes can still be rolled back. One such node is
     /// enough. By default the version rises once all nodes are upgraded, which cannot be undone.
+    ///
+    /// A folder of an earlier version cannot be held. It fails the start, and is left unchanged.
     #[cfg(feature = "durable")]
     pub fn hold_store_version(mut self, holds: bool) -> Self {
         self.holds_store_version = holds;

@@ -96,7 +96,7 @@ fn a_client_a_handler_and_a_workflow_use_the_same_constants() {
 fn a_kind_moves_to_the_app_and_back_with_its_data() {
     let released = |builder| async {
         let node = start(App::new().stream(SALES).shards(1), builder).await?;
-        // As `Store::spawn` of earlier releases, it commits an `Err`.
+        // As in a program of 0.1.6 without declared kinds, it commits an `Err`.
         node.durable_service().declare("tills", durable::Kind::<Till>::default())?;
         Ok(node)
     };

@@ -21,7 +21,7 @@ pub(super) struct Token {
     pub(super) abandoned_at_ms: Option<u64>,
 }
 
-/// It follows the token, where release 0.1.5 ignores it.
+/// It follows the token.
 type Trailer = (Option<Details>, Option<u64>);
 
 impl Token {
