@@ -179,9 +179,6 @@ impl From<JsonFailure> for Failure {
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
         let reason = match &error {
-            CallError::Unsupported { tag, .. } if tag == JsonRequest::TAG || tag == JsonCast::TAG => {
-                "its node runs an older release, which does not accept JSON messages: upgrade it".to_owned()
-            }
             // Its tag is the generic tag of JSON messages, which is useless here.
             CallError::Reply { .. } => {
                 "it was executed, but its reply is too large or cannot be read".to_owned()

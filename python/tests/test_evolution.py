@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import itertools
 import json
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, make_dataclass, replace
@@ -19,6 +20,7 @@ from clusterluck._unknown import Unknown
 from conftest import NodeOf
 
 PATIENCE = 60
+COMMAND = Path(__file__).parent.parent.parent / "target/debug/clusterluck"
 SCRIPTS: list[Callable[[Any], object]] = []
 
 
@@ -64,8 +66,8 @@ Deploy = Callable[..., contextlib.AbstractContextManager[Durable]]
 @pytest.fixture
 def deploy(node_of: NodeOf, tmp_path: Path) -> Deploy:
     @contextlib.contextmanager
-    def running(server: type, *, holds: bool = False, **settings: Any) -> Iterator[Durable]:
-        with node_of("one", data_dir=tmp_path, durable="one", shards=1, hold_store_version=holds) as node:
+    def running(server: type, **settings: Any) -> Iterator[Durable]:
+        with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
             yield node.serve_durable("carts", server, **settings)
 
     return running
@@ -110,7 +112,8 @@ def test_a_rollback_keeps_what_its_class_lacks_and_an_upgrade_drops_it(deploy: D
         assert script(carts, show) == ["", 6, [], ["0", "40pink", "4green"]]
 
 
-def test_a_held_store_keeps_the_released_form_and_an_upgrade_fills_a_log(deploy: Deploy, tmp_path: Path) -> None:
+@pytest.mark.skipif(not COMMAND.exists(), reason="the command line is not built")
+def test_a_state_in_the_form_of_0_1_2_is_read_and_an_upgrade_fills_a_log(deploy: Deploy, tmp_path: Path) -> None:
     @dataclass
     class Listed(Scripted):
         history: list[str] = field(default_factory=list)
@@ -122,13 +125,15 @@ def test_a_held_store_keeps_the_released_form_and_an_upgrade_fills_a_log(deploy:
             history.append(text)
         return {"history": history}
 
-    with deploy(Listed, holds=True) as carts:
-        script(carts, lambda cart: cart.history.append("held"))
-        with pytest.raises(CallFailed, match="version"):
-            script(carts, lambda cart: cart.stock.__setitem__("tea", NewItem()))
     # As 0.1.2 stores it: the tag, its version, the body's length, `Some`, the class's version and the JSON.
     released = b'\x06python\x01\x17\x01\x01\x14{"history":["held"]}'
-    assert any(released in file.read_bytes() for file in tmp_path.rglob("*") if file.is_file())
+    # No release wrote this file. It is a backup of format 1, assembled with those bytes as the state of `carts/ada`.
+    backup = Path(__file__).parent / "golden/postcard-state.backup"
+    assert released in backup.read_bytes()
+    place = ["--node", "one", "--data-dir", str(tmp_path), "--shards", "1", "--copies", "1"]
+    subprocess.run([str(COMMAND), "durable", "restore", str(backup), *place], check=True, timeout=PATIENCE)
+    with deploy(Listed) as carts:
+        assert script(carts, lambda cart: cart.history) == ["held"]
     with deploy(NewCart, version=2, upgrades={1: into_log}) as carts:
         assert script(carts, lambda cart: cart.history.append("raised")) == 1
         assert list(carts.rows("ada", "history")) == [(0, "held"), (1, "raised")]
@@ -349,14 +354,6 @@ def test_a_write_in_doubt_fails_and_an_edit_in_place_does_not(node_of: NodeOf, t
             items[0].count = count
             old.set("a", items)
         assert new.get("a").value == [NewItem(8, "blue")]
-
-
-def test_a_held_store_takes_the_write_of_an_object(node_of: NodeOf, tmp_path: Path) -> None:
-    with node_of("one", data_dir=tmp_path, durable="one", shards=1, hold_store_version=True) as node:
-        items = node.registers("held", Item)
-        items.set("a", Item(1), timeout=PATIENCE)
-        items.set("a", Item(2))
-        assert items.get("a").value == Item(2)
 
 
 def test_an_object_that_was_read_keeps_a_field_that_was_stored_since(node_of: NodeOf, tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from clusterluck import _models, _types, _values
 from clusterluck._quoting import VALUE_BYTES_MAX, shorten
 
 # `[1, 2]` can be one argument or two, and `{"n": 2}` a value or an argument by name. `kind[key].method(…)` knows which,
-# and says so in white space after the JSON. Rust and older releases skip it, so they need no other form of the message.
+# and says so in white space after the JSON. Rust skips it, so it needs no other form of the message.
 _ONE_ARGUMENT = "\t\r\t \t"
 _ALL_ARGUMENTS = "\t\r\t\t\t"
 

@@ -42,8 +42,9 @@ class Node(Caller):
     `tls.key` and `ca.crt`. The certificate must name `id`.
 
     `durable` opens the durable store in `data_dir`. It is the id of the store's founder, the same on every node. `shards` and
-    the replication factor `copies` apply when the store is founded. `hold_store_version` keeps the store at its version, so that
-    all nodes can still be rolled back to the previous release. `archive` is a folder to which the store is backed up continuously,
+    the replication factor `copies` apply when the store is founded. `hold_store_version` keeps the store at the version of the
+    previous release, so that all nodes can still be rolled back. A store of an earlier version then fails the start.
+    `archive` is a folder to which the store is backed up continuously,
     the same on every node. `/mnt/backup?keep=30d` keeps 30 days of history in place of 7.
     """
 

@@ -77,7 +77,7 @@ def _expand(alias: Any, arguments: tuple[Any, ...]) -> Any:
             "value"
         ]
     except NameError as error:
-        # Earlier releases ran programs that import such a name only under `TYPE_CHECKING`.
+        # A program may import such a name only under `TYPE_CHECKING`.
         log.warning("values of the alias `%s` are neither checked nor converted: %s", alias.__name__, str(error))
         return Any
     return _substitute(value, dict(zip(alias.__type_params__, arguments, strict=False)))
