@@ -139,6 +139,26 @@ def test_a_time_of_pydantic_is_a_time(shop: Node, durable: Command, tmp_path: Pa
     ]
 
 
+class Card(pydantic.BaseModel):
+    holder: str = pydantic.Field("", alias="owner")
+    until: datetime | None = None
+
+
+@pytest.mark.parametrize(
+    ("file", "column", "reason"),
+    [
+        ("key,holder\na,Ada\n", "holder", "there is no `holder`, only `owner`, `until`"),
+        ("key,until\na,2026-01-31T09:00:00.1234567Z\n", "until", "below a microsecond"),
+    ],
+)
+def test_a_cell_that_a_model_would_drop_is_named(shop, durable, tmp_path, file, column, reason):
+    shop.serve_durable(f"cards-{column}", Card)
+    (tmp_path / "in.csv").write_text(file)
+    [problem] = json.loads(durable(f"import cards-{column} in.csv"))["data"]["problems"]
+    assert (problem["line"], problem["column"]) == (2, column)
+    assert reason in problem["reason"]
+
+
 def test_registers_come_back(shop: Node, durable: Command) -> None:
     shop.registers("names").set("ada", {"id": 2**70, "tags": ["007"]})
     durable("export register:names --to names.csv")

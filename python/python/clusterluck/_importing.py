@@ -1,6 +1,7 @@
 """Describes a durable kind for an import or an export, and reads its rows. `import/foreign.rs` has the requests."""
 
 import enum
+import re
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from datetime import date, datetime, time, timedelta
@@ -17,6 +18,8 @@ from clusterluck._stored import StateClass
 
 _DEPTH_MAX = 16
 """A description of more levels would not fit the reader of its JSON."""
+
+_NANOSECONDS = re.compile(r"\d\d:\d\d\.\d{6}\d*[1-9]")
 
 _SCALARS: dict[Any, object] = {
     type(None): "Unit",
@@ -156,7 +159,10 @@ def _read_state(of: StateClass, version: int, text: str, is_stored: bool) -> str
     server = _read_value(fields, of.of, "it", is_stored)
     for name in () if is_stored else of.indexed:
         _ordering.sortable(getattr(server, name))
-    plain = _values.load(_values.dump_with(server, {}, of.collections))
+    written = _values.dump_with(server, {}, of.collections)
+    if not is_stored and version == of.version:
+        _check_times(text, written)
+    plain = _values.load(written)
     return _values.dump(({} if of.version == 1 else {"$version": of.version}) | plain | headers)
 
 
@@ -172,7 +178,19 @@ def _take_collections(of: StateClass, fields: dict[str, Any], *, is_current: boo
 
 
 def _read_row(text: str, of: Any, is_stored: bool) -> str:
-    return _state.dump_row(_read_value(_values.load(text), of, "it", is_stored), of, "it")
+    written = _state.dump_row(_read_value(_values.load(text), of, "it", is_stored), of, "it")
+    if not is_stored:
+        _check_times(text, written)
+    return written
+
+
+def _check_times(given: str, written: str) -> None:
+    """Python's times have microseconds, and reading one cuts off further digits. A text keeps them."""
+    for time_of_day in _NANOSECONDS.findall(given):
+        if time_of_day not in written:
+            fields = _values.load(given)
+            names = [name for name in fields if time_of_day in str(fields[name])] if isinstance(fields, dict) else []
+            raise ValueError(f"{'.'.join(['it', *names[:1]])} has digits below a microsecond, which Python would lose")
 
 
 def _read_value(plain: Any, of: Any, at: str, is_stored: bool) -> Any:

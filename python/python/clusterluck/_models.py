@@ -76,7 +76,7 @@ def unknown_fields(model: Any, plain: Any) -> UnknownFields:
     """The fields that were ignored when the model was read from that data."""
     found = UnknownFields()
     for each, fields in _objects(model, plain):
-        known = {key for name in _types.field_names(type(each)) or () for key in keys(type(each), name)}
+        known = {key for name in _types.field_names(type(each)) or () for key in _read_keys(type(each), name)}
         known.update(getattr(each, "model_extra", None) or ())
         if ignored := {key: value for key, value in fields.items() if key not in known}:
             found[id(each)] = (each, ignored)
@@ -85,12 +85,18 @@ def unknown_fields(model: Any, plain: Any) -> UnknownFields:
 
 def keys(of: Any, name: str) -> list[str]:
     """The keys that a field of a model or a dataclass may have in JSON. It is written with the first."""
-    if not _types.is_model(of):
+    written = (of.model_fields[name].serialization_alias or name) if _types.is_model(of) else name
+    return list(dict.fromkeys([written, *_read_keys(of, name)]))
+
+
+def _read_keys(of: Any, name: str) -> list[str]:
+    """The keys that a field is read from. pydantic ignores the name of a field with an alias, unless its model allows that."""
+    if not _types.is_model(of) or not of.model_config.get("validate_by_alias", True):
         return [name]
-    field = of.model_fields[name]
-    aliases = getattr(field.validation_alias, "choices", [field.validation_alias])
-    read_from = [getattr(alias, "path", [alias])[0] for alias in aliases if alias is not None]
-    return [field.serialization_alias or name, *read_from, name]
+    alias = of.model_fields[name].validation_alias
+    aliases = [getattr(each, "path", [each])[0] for each in getattr(alias, "choices", [alias]) if each is not None]
+    takes_name = of.model_config.get("populate_by_name") or of.model_config.get("validate_by_name")
+    return [*aliases, name] if takes_name or not aliases else aliases
 
 
 def may_rename_fields(of: Any) -> bool:

@@ -129,6 +129,12 @@ impl Converter {
         }
         let (mut readings, first) =
             (Readings::default(), self.cell(cell, &Structure::Any, Place::Column).ok());
+        if cell.text().contains(SOME)
+            && let Ok(literal) = literal_json(cell.text())
+            && first.as_ref().is_some_and(|first| *first != literal && !matches!(first, Tree::Text(_)))
+        {
+            readings.values.push(Some(literal));
+        }
         let times =
             [TimeKind::Date, TimeKind::Local, TimeKind::Instant, TimeKind::SystemTime].map(Structure::Time);
         let integer = Structure::Integer { min: i128::MIN, max: u128::MAX };
@@ -145,6 +151,18 @@ impl Converter {
             }
         }
         readings
+    }
+
+    /// Whether a decimal would read a text otherwise than the file means it.
+    pub(crate) fn may_misread(&self, text: &str) -> bool {
+        let is_plain = |mark| numbers::read(text, mark).is_ok_and(|number| number.plain == text);
+        text.contains('.') && is_plain(Mark::Given('.')) && !is_plain(self.mark)
+    }
+
+    /// A cell whose type has turned out to be a decimal.
+    pub(crate) fn as_decimal(&mut self, cell: &Cell, line: u64) -> Result<Tree, String> {
+        self.line = line;
+        self.cell(cell, &Structure::Decimal, Place::Column)
     }
 
     fn part(
@@ -473,12 +491,16 @@ pub(crate) fn names(members: &[Member]) -> String {
 }
 
 fn json(text: &str) -> Result<Tree, String> {
+    let mut tree = literal_json(text)?;
+    columns::restore_some(&mut tree);
+    Ok(tree)
+}
+
+fn literal_json(text: &str) -> Result<Tree, String> {
     // This one limits the depth.
     records::parse::<Tree>(text)?;
     exact::check_untyped(text)?;
-    let mut tree = Tree::of_json(records::parse(text)?).ok_or("an integer has more than 128 bits")?;
-    columns::restore_some(&mut tree);
-    Ok(tree)
+    Tree::of_json(records::parse(text)?).ok_or_else(|| "an integer has more than 128 bits".to_owned())
 }
 
 /// Whether it is what an export writes for `Some(None)`.

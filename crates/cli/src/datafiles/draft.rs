@@ -7,9 +7,10 @@
 use std::sync::Arc;
 
 use ::values::stored::Tree;
+use clusterluck::netkernel::input::quote::shortened;
 
 use super::Fault;
-use super::records::Cell;
+use super::records::{Cell, ROUNDED};
 
 pub(crate) struct Draft {
     pub(super) line: u64,
@@ -66,6 +67,11 @@ pub(crate) trait Judge {
     async fn read(&self, value: Tree) -> Result<Tree, Cause>;
 
     fn other_readings(&self, cell: &Cell, line: u64) -> Readings;
+
+    /// Whether a decimal would read a text otherwise than the file means it, as `1.500` in a file with decimal commas.
+    fn may_misread(&self, text: &str) -> bool;
+
+    fn as_decimal(&self, cell: &Cell, line: u64) -> Result<Tree, String>;
 }
 
 /// Why a type has rejected a value.
@@ -145,6 +151,9 @@ impl Draft {
                 }
             }
         };
+        for at in 0..self.parts.len() {
+            self.settle_decimals(at, judge, &written).await?;
+        }
         self.settle_gaps(judge, &written).await?;
         self.check_json_is_no_text(judge).await?;
         Ok(self.into_tree())
@@ -204,6 +213,53 @@ impl Draft {
         Ok(())
     }
 
+    /// A decimal takes the first reading of a cell too: a text with any point, or a float that has lost its scale.
+    async fn settle_decimals(&mut self, at: usize, judge: &impl Judge, written: &Tree) -> Result<(), Fault> {
+        let Part { doubt: Some(Doubt::Cell(cell)), value: Some(value), column, .. } = &self.parts[at] else {
+            return Ok(());
+        };
+        let (cell, value, column, line) = (cell.clone(), value.clone(), Arc::clone(column), self.line);
+        let fault = |reason: String| Fault::new(line, shortened(&reason)).in_column(&column);
+        match &value {
+            Tree::Text(text) if cell.is_rounded() => return Err(fault(format!("`{text}` {ROUNDED}"))),
+            Tree::F64(_) if matches!(self.written_part(at, written), Some(Tree::Text(_))) => {
+                self.parts[at].value = Some(judge.as_decimal(&cell, line).map_err(fault)?);
+            }
+            // A program has written the JSON in a cell of CSV.
+            Tree::List(_) | Tree::Map(_) if matches!(cell, Cell::Csv(..)) => {}
+            _ => {
+                let mut settled = value.clone();
+                for (place, text) in texts(&mut settled).into_iter().enumerate() {
+                    if judge.may_misread(text) && self.is_decimal((at, place), judge, written).await {
+                        let own =
+                            if matches!(cell, Cell::Json(_)) { &Cell::Text(text.clone()) } else { &cell };
+                        *text = judge.as_decimal(own, line).map_err(fault)?.name();
+                    }
+                }
+                self.parts[at].value = Some(settled);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the type takes one of a part's [`texts`] for a number: a leading zero makes no difference to it, and a letter does.
+    async fn is_decimal(&mut self, (at, place): (usize, usize), judge: &impl Judge, written: &Tree) -> bool {
+        let mut with = async |change: fn(&str) -> String| {
+            let given = self.parts[at].value.clone();
+            let text =
+                self.parts[at].value.iter_mut().flat_map(texts).nth(place).expect("the caller has found it");
+            *text = change(text);
+            let read = self.read(judge, &vec![true; self.parts.len()]).await;
+            self.parts[at].value = given;
+            read.ok()
+        };
+        let padded =
+            with(|text| text.strip_prefix('-').map_or(format!("0{text}"), |rest| format!("-0{rest}"))).await;
+        let rejects_letters = with(|text| format!("{text}x")).await.is_none();
+        rejects_letters
+            && padded.is_some_and(|padded| self.written_part(at, &padded) == self.written_part(at, written))
+    }
+
     /// A row of CSV has a cell in each column. A map would keep an empty one as an entry, which the row may not have.
     async fn settle_gaps(&mut self, judge: &impl Judge, written: &Tree) -> Result<(), Fault> {
         let is_kept = |part: &Part| part.is_gap && field(written, &part.name) == Some(&Tree::Null);
@@ -250,22 +306,21 @@ impl Draft {
 
     /// Has the type read some of the parts.
     async fn read(&self, judge: &impl Judge, given: &[bool]) -> Result<Tree, Cause> {
-        let parts = || self.parts.iter().zip(given).filter(|(_, is_given)| **is_given).map(|(part, _)| part);
-        let fields = parts().filter_map(|part| Some((part.name.clone(), part.value.clone()?)));
+        let parts = self.parts.iter().zip(given).filter(|(_, is_given)| **is_given).map(|(part, _)| part);
+        let fields = parts.filter_map(|part| Some((part.name.clone(), part.value.clone()?)));
         let written = judge.read(self.form.tree(fields)).await?;
-        for part in parts() {
-            let written = if self.form == Form::Whole { Some(&written) } else { field(&written, &part.name) };
-            if part
-                .value
-                .as_ref()
-                .zip(written)
-                .is_some_and(|(given, written)| is_text_as_bytes(given, written))
-            {
-                let reason = format!("it {NOT_BYTES}");
+        for (at, part) in self.parts.iter().enumerate().filter(|(at, _)| given[*at]) {
+            let both = part.value.as_ref().zip(self.written_part(at, &written));
+            if let Some(reason) = both.and_then(|(given, written)| misreading(given, written)) {
+                let reason = format!("it {reason}");
                 return Err(Cause { field: Some(part.name.name()), problem: Problem::Wrong, reason });
             }
         }
         Ok(written)
+    }
+
+    fn written_part<'a>(&self, at: usize, written: &'a Tree) -> Option<&'a Tree> {
+        if self.form == Form::Whole { Some(written) } else { field(written, &self.parts[at].name) }
     }
 
     fn place_of(&self, cause: &Cause) -> Option<usize> {
@@ -293,17 +348,28 @@ pub(crate) fn field<'a>(tree: &'a Tree, name: &Tree) -> Option<&'a Tree> {
     fields.iter().find(|(own, _)| own == name).map(|(_, value)| value)
 }
 
-/// serde's bytes take the letters of any text.
-fn is_text_as_bytes(given: &Tree, written: &Tree) -> bool {
+/// The texts in a value, without the keys of its maps.
+fn texts(tree: &mut Tree) -> Vec<&mut String> {
+    match tree {
+        Tree::Text(text) => vec![text],
+        Tree::List(items) => items.iter_mut().flat_map(texts).collect(),
+        Tree::Map(entries) => entries.iter_mut().flat_map(|(_, value)| texts(value)).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// serde's bytes take the letters of any text, and a `serde_json::Value` takes `Some(None)` for null.
+fn misreading(given: &Tree, written: &Tree) -> Option<&'static str> {
     match (given, written) {
-        (Tree::Text(_), Tree::Bytes(_)) => true,
+        (Tree::Text(_), Tree::Bytes(_)) => Some(NOT_BYTES),
+        (Tree::Some(_), Tree::Null) => Some("has a `$some` for a value that is no `Option` of an `Option`"),
         (Tree::List(given), Tree::List(written)) => {
-            given.iter().zip(written).any(|(given, written)| is_text_as_bytes(given, written))
+            given.iter().zip(written).find_map(|(given, written)| misreading(given, written))
         }
-        (Tree::Map(given), _) => given.iter().any(|(name, given)| {
-            field(written, name).is_some_and(|written| is_text_as_bytes(given, written))
-        }),
-        _ => false,
+        (Tree::Map(given), _) => {
+            given.iter().find_map(|(name, given)| misreading(given, field(written, name)?))
+        }
+        _ => None,
     }
 }
 

@@ -12,7 +12,7 @@ use super::{Comparison, Existing, ImportRow, Outcome, Rejection, Shard, Stop};
 use crate::format::encoding::ordered;
 use crate::format::rows::Expiring;
 use crate::format::rows::collections::{Header, elements};
-use crate::format::rows::turns::{self, Receipt};
+use crate::format::rows::turns;
 use crate::server::contain;
 
 impl Shard<'_> {
@@ -33,7 +33,7 @@ impl Shard<'_> {
                 Ok(_) if row.id.is_empty() => Outcome::Valid,
                 Ok(state) => {
                     let existing = self.existing(key, row, &state).await?;
-                    Outcome::Compared(Comparison { existing, applied: self.applied(key, row).await? })
+                    Outcome::Compared(Comparison { existing, was_applied: self.was_applied(key, row).await? })
                 }
             });
         }
@@ -47,19 +47,11 @@ impl Shard<'_> {
         Ok(self.leader.prefetch(receipts.chain(states).collect()).await?)
     }
 
-    /// The [marks](ImportRow::mark) in the receipt of a row: its own, and those of the rows that were committed with it.
-    pub(super) async fn applied(&self, key: &Key, row: &ImportRow) -> Result<Vec<u64>, Stop> {
-        let receipt = self.leader.get::<Expiring<Receipt>>(&turns::named_receipt(key, &row.id)).await?;
-        Ok(receipt
-            .map(|receipt| receipt.value.marks().unwrap_or_else(|| vec![row.mark()]))
-            .unwrap_or_default())
-    }
-
     /// What an insertion reports for a key that has a state.
     pub(super) async fn kept(&self, key: &Key, row: &ImportRow, state: &Imported) -> Result<Outcome, Stop> {
         let is_equal = !row.id.is_empty() && !row.is_partial && row.staging.is_none();
         Ok(match is_equal && self.existing(key, row, state).await? == Existing::Equal {
-            true => Outcome::Compared(Comparison { existing: Existing::Equal, applied: Vec::new() }),
+            true => Outcome::Compared(Comparison { existing: Existing::Equal, was_applied: false }),
             false => Outcome::Kept,
         })
     }
@@ -97,14 +89,27 @@ impl Shard<'_> {
         let mut tree = stored::decode(&self.current(state).ok()?).ok()?;
         let ids = Header::all_in(&tree).into_iter().map(|(path, header)| (path, header.id())).collect();
         Header::renumber(&mut tree, &|_| 0);
-        Some((tree, ids))
+        Some((sorted(tree), ids))
     }
 
     fn is_same_element(&self, stored: &Bytes, element: &Element) -> bool {
         let current = |value: &[u8]| {
             let written = contain(|| self.leader.node.system.scope(|| (element.of.current)(value)));
-            stored::decode::<Tree>(&written.ok()?.ok()?).ok()
+            stored::decode(&written.ok()?.ok()?).ok().map(sorted)
         };
         *stored == element.value || current(stored).is_some_and(|old| Some(old) == current(&element.value))
+    }
+}
+
+/// No encoder can sort the entries of a flattened hash map.
+pub(super) fn sorted(tree: Tree) -> Tree {
+    match tree {
+        Tree::List(items) => Tree::List(items.into_iter().map(sorted).collect()),
+        Tree::Map(entries) => {
+            let mut entries = Vec::from_iter(entries.into_iter().map(|(key, value)| (key, sorted(value))));
+            entries.sort_by_cached_key(|(key, _)| key.encode());
+            Tree::Map(entries)
+        }
+        other => other,
     }
 }

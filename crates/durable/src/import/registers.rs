@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use values::signature::Structure;
 use values::stored::{self, Tree, Value};
 
+use super::comparing::sorted;
 use super::storing::{STATES_AT_ONCE, outcome_of};
 use super::{Batch, Comparison, Existing, ImportRow, Outcome, Shard, Stop, Target, Written};
 use crate::error::Error;
@@ -62,13 +63,13 @@ impl Shard<'_> {
             Ok(read) => read,
             Err(reason) => return Ok(Outcome::Rejected(reason.into())),
         };
-        let compared = async |applied| {
+        let compared = async |was_applied| {
             let existing = self.existing_register(key, of, &written).await?;
-            Ok(Outcome::Compared(Comparison { existing, applied }))
+            Ok(Outcome::Compared(Comparison { existing, was_applied }))
         };
         match (is_dry_run, replaces) {
             (true, true) => return Ok(Outcome::Valid),
-            (true, false) => return compared(self.applied(key, row).await?).await,
+            (true, false) => return compared(self.was_applied(key, row).await?).await,
             (false, _) if self.was_applied(key, row).await? => return Ok(Outcome::Repeated),
             (false, _) => {}
         }
@@ -77,7 +78,7 @@ impl Shard<'_> {
         match self.send(Call { key: key.clone(), message, is_cast: false, identity }).await? {
             Ok(reply) => match postcard::from_bytes::<Result<Version, Version>>(&reply) {
                 Ok(Ok(_)) => Ok(Outcome::Stored),
-                Ok(Err(_)) => compared(Vec::new()).await,
+                Ok(Err(_)) => compared(false).await,
                 Err(_) => Err(Error::UnreadableReply.into()),
             },
             Err(error) => Ok(outcome_of(error)),
@@ -89,7 +90,8 @@ impl Shard<'_> {
             return Ok(Existing::Absent);
         };
         let old = of.current(&self.leader.node.system, &stored.value);
-        let is_equal = old.and_then(|old| stored::decode::<Tree>(&old)) == stored::decode(new);
+        let is_equal =
+            old.and_then(|old| stored::decode(&old)).map(sorted) == stored::decode(new).map(sorted);
         Ok(if is_equal { Existing::Equal } else { Existing::Different })
     }
 }

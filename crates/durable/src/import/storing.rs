@@ -1,7 +1,7 @@
 //! Commits the rows of an import, each at most once.
 //!
 //! A new key without rows is [inserted](super::inserting) at once. Any other row goes through its key's mailbox, as a put-back or a
-//! call, and leaves a receipt of its own.
+//! call. Each leaves a receipt.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -33,6 +33,7 @@ impl Shard<'_> {
             return Err(Error::disk_full().into());
         }
         let mut read = Vec::from_iter(keys.iter().map(|key| turns::state(key.as_str())));
+        read.extend(keys.iter().zip(rows).map(|(key, row)| turns::named_receipt(key, &row.id)));
         if !self.kind.indexes().is_empty() {
             read.extend(keys.iter().map(rows::indexes::of_key));
         }

@@ -115,6 +115,30 @@ fn an_import_of_calls_applies_each_row_once_through_a_split() {
     calls_count_once_and_in_order(Fault::Split, Duration::ZERO);
 }
 
+/// The node repeats a batch whose reply it has lost, and a key may be erased in between.
+#[test]
+fn a_repeated_batch_of_states_revives_no_key_after_a_failover() {
+    on_build(3, ledgers(), |site| async move {
+        site.world.run_for(5 * SECOND).await;
+        let rows = || {
+            let value = values::stored::encode(&Ledger { amounts: vec![1] }).unwrap();
+            let state =
+                |key| ImportRow { key, id: "move".to_owned(), value: value.clone(), ..ImportRow::default() };
+            Vec::from_iter(names().map(state))
+        };
+        let first = site.with(move |store| import(store, Action::Insert, rows())).await;
+        assert_eq!(first, vec![Outcome::Stored; KEYS as usize]);
+        site.with(async |store| store.kind::<Ledger>(KIND).delete_prefix("0").await).await?;
+        inject(&site, Fault::Failover).await;
+
+        let second = site.with(move |store| import(store, Action::Insert, rows())).await;
+        assert_eq!(second, vec![Outcome::Repeated; KEYS as usize]);
+        let amounts = site.with(async |store| store.kind::<Ledger>(KIND).key("05").amounts().await).await?;
+        assert_eq!(amounts, [0; 0]);
+        Ok(())
+    });
+}
+
 #[test]
 fn an_export_has_the_keys_of_its_beginning_through_a_split_and_a_failover() {
     on_build(3, ledgers(), |site| async move {

@@ -71,6 +71,8 @@ struct Plan {
     kind: String,
     action: Action,
     id: String,
+    /// An earlier import may have had this id.
+    may_repeat: bool,
     target: Target,
     /// The states or calls, and then the rows of each collection. The position of such a file is its collection's id.
     files: Vec<InputFile>,
@@ -108,9 +110,12 @@ impl Import {
         self.check_options(&kind)?;
         let (files, reading, format) = (self.files(&kind)?, Arc::new(self.reading), session.format);
         reading.check(&files)?;
-        let of_later_changes = self.skip_existing || self.id.is_some();
-        let mut report =
-            Report::new(&files, Tolerance { of_other_states: self.skip_existing, of_later_changes });
+        let tolerance = Tolerance {
+            of_other_states: self.skip_existing,
+            of_later_changes: self.skip_existing || self.id.is_some(),
+            replaces: self.replace,
+        };
+        let mut report = Report::new(&files, tolerance);
         let (first, options) = (files[0].clone(), Arc::clone(&reading));
         let opened = match spawn_blocking(move || Opened::new(&first, &options)).await?? {
             Ok(opened) => opened,
@@ -130,6 +135,7 @@ impl Import {
         if self.replace {
             check_nothing_is_lost(&files, &target)?;
         }
+        let may_repeat = self.id.is_some() || !self.replace;
         let id = match self.id {
             // Otherwise a state that an earlier import has stored would not replace a later one.
             None if self.replace => format!("run {:016x}", RandomState::new().hash_one(())),
@@ -143,7 +149,7 @@ impl Import {
             None if self.replace => Action::Replace,
             None => Action::Insert,
         };
-        let plan = Arc::new(Plan { kind, action, id, target, files });
+        let plan = Arc::new(Plan { kind, action, id, may_repeat, target, files });
         let planned = Arc::clone(&plan);
         let (mut report, sorted) = with_types(session, move |types| {
             let sorted = FirstPass::new(&planned, &reading, types, &mut report).run(opened, format)?;
@@ -272,7 +278,15 @@ async fn send(
     is_dry_run: bool,
 ) -> Result<(Packed, Vec<Outcome>)> {
     let rows = std::mem::take(&mut packed.rows);
-    let batch = Batch { kind: plan.kind.clone(), action: plan.action.clone(), is_dry_run, rows };
+    // Only the dry run of an insertion finds what has changed since an earlier import.
+    let action = match plan.action.clone() {
+        Action::Replace if is_dry_run && plan.may_repeat => Action::Insert,
+        Action::SetRegister { value_type, .. } if is_dry_run && plan.may_repeat => {
+            Action::SetRegister { value_type, replaces: false }
+        }
+        action => action,
+    };
+    let batch = Batch { kind: plan.kind.clone(), action, is_dry_run, rows };
     Ok((packed, types::execute(session, &batch).await?))
 }
 

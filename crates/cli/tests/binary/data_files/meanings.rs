@@ -115,6 +115,77 @@ async fn a_flattened_or_tagged_type_reads_the_cells_of_postgresql_and_names_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_flattened_decimal_follows_the_decimal_mark_and_keeps_its_scale() {
+    let store = Store::of(new_build()).await;
+    for (name, file, option, rent) in [
+        ("in.csv", "key;city;rent\n1;1.500;1.500\n", " --decimal-mark ,", "1500"),
+        ("in.csv", "key;city;rent\n1;\"1.500\";\"-1.500\"\n", " --decimal-mark ,", "-1500"),
+        ("in.jsonl", r#"{"key": "1", "city": "1.500", "rent": "1.500"}"#, " --decimal-mark ,", "1500"),
+        ("in.csv", "key,city,rent\n1,1.500,1.50\n", "", "1.50"),
+        ("in.jsonl", r#"{"key": "1", "city": "1.500", "rent": 1.50}"#, "", "1.50"),
+    ] {
+        store.write(name, file);
+        store.data(&format!("import shops {name} --replace{option}")).await;
+        let row = store.exported("shops").await.remove(0);
+        assert_eq!([&row["city"], &row["rent"]], ["1.500", rent], "{file}");
+    }
+    for (file, column, reason) in [
+        ("key;city;rent\n2;x;\"1.500\"\n", "rent", "--decimal-mark"),
+        ("key,city,rent\n2,x,1.23457E+17\n", "rent", "spreadsheet"),
+        ("key,city\n2,1.23457E+17\n", "city", "spreadsheet"),
+    ] {
+        store.write("in.csv", file);
+        assert_eq!(store.problem("import shops in.csv", reason).await, json!([2, column]), "{file}");
+    }
+}
+
+const SHELVES: Server<Shelf> = Server::named("shelves");
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Shelf {
+    #[serde(flatten)]
+    stock: std::collections::HashMap<String, u32>,
+}
+
+#[clusterluck::server]
+impl Shelf {
+    async fn empty(&mut self) {
+        self.stock.clear();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_order_of_a_flattened_hash_map_is_no_difference() {
+    let store = Store::of(App::new().server(SHELVES)).await;
+    store.write("in.csv", "key,a,b,c,d,e,f,g,h\n1,1,2,3,4,5,6,7,8\n");
+    store.data("import shelves in.csv").await;
+    assert_eq!(store.data("import shelves in.csv --id other").await["kept"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_replacement_names_the_line_whose_key_has_changed() {
+    let store = Store::of(App::new().server(SHELVES)).await;
+    store.write("in.csv", "key,tea\n1,5\n2,6\n");
+    store.data("import shelves in.csv --replace --id once").await;
+    store.node.get(SHELVES).key("2").empty().timeout(PATIENCE).await.unwrap();
+    store.write("in.csv", "key,tea\n1,7\n2,6\n");
+    let answer = store.data("import shelves in.csv --replace --id once").await;
+    assert_eq!(json!([answer["stored"], answer["repeated"], answer["skipped"][0]["line"]]), json!([1, 1, 3]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erased_key_stays_erased_whichever_other_lines_its_file_has() {
+    let store = Store::of(App::new().server(SHELVES)).await;
+    let lines = Vec::from_iter((10..30).map(|key| format!("{key},1\n")));
+    store.write("in.csv", &format!("key,tea\n{}", lines.concat()));
+    store.data("import shelves in.csv").await;
+    store.data("delete shelves 29").await;
+    store.write("in.csv", "key,tea\n29,1\n");
+    assert_eq!(store.problem("import shelves in.csv", "was deleted since").await, json!([2, null]));
+    assert_eq!(store.exported("shelves").await.len(), 19);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_title_is_named_and_a_row_above_the_header_is_rejected() {
     let store = Store::of(new_build()).await;
     store.write("in.csv", "apple,Ada,1\nkey,name,points\nleek,Bob,2\n");

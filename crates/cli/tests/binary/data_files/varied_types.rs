@@ -79,7 +79,7 @@ fn value() -> impl Strategy<Value = Value> {
     prop_oneof![
         4 => text().prop_map(Value::from),
         1 => any::<i64>().prop_map(Value::from),
-        1 => select(vec![json!(1.5), json!(1.0), json!(true)]),
+        1 => select(vec![json!(1.5), json!(1.0), json!(true), json!({"$some": null}), json!([{"$some": null}])]),
         1 => (text(), text()).prop_map(|(name, text)| json!({name: [text, null]})),
         1 => time().prop_map(|time| json!(time)),
     ]

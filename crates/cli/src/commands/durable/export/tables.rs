@@ -79,7 +79,10 @@ impl<'a> Tables<'a> {
                 "found no key of `{}`: check the name, and any --prefix",
                 shown_name(name)
             );
-            output::warn(&format!("`{}` has no rows", shown_name(name)));
+            // Otherwise the nodes have confirmed the name.
+            if of_kind.is_none() {
+                output::warn(&format!("`{}` has no rows", shown_name(name)));
+            }
             for collection in of_type
                 .iter()
                 .filter(|collection| names.has(collection) && !names.tables.contains(*collection))

@@ -40,8 +40,8 @@ pub(super) struct Origin {
     pub(super) elements: Vec<(u16, u64)>,
     /// Of a state, among all states.
     pub(super) number: usize,
-    /// That of the last part of a state.
-    pub(super) mark: Option<u64>,
+    /// Further parts of its state follow.
+    pub(super) is_partial: bool,
 }
 
 impl Packed {
@@ -165,7 +165,7 @@ impl Packer<'_> {
             self.flush();
         }
         let call = ImportRow { key, id, value: row.value, ..ImportRow::default() };
-        self.push(call, Origin { line: row.line, elements: Vec::new(), number: 0, mark: None });
+        self.push(call, Origin { line: row.line, elements: Vec::new(), number: 0, is_partial: false });
     }
 
     fn element(&mut self, state: &mut State, part: Vec<u8>, mut row: Converted) {
@@ -263,8 +263,7 @@ impl Packer<'_> {
         let ids = u16::try_from(self.plan.files.len() - 1).expect("the files are limited");
         let (key, version) = (state.key.clone(), state.row.version);
         let row = ImportRow { key, id, version, value, ids, elements, is_partial, staging: None };
-        let mark = (!is_partial).then(|| row.mark());
-        self.push(row, Origin { line: state.row.line, elements: lines, number: self.states, mark });
+        self.push(row, Origin { line: state.row.line, elements: lines, number: self.states, is_partial });
     }
 
     /// The state with a header for each collection that has rows. A header of the file must agree with its rows.
@@ -361,7 +360,14 @@ mod tests {
             is_cast: false,
             written: None,
         };
-        let plan = Plan { kind: "accounts".to_owned(), action, id: String::new(), target, files: Vec::new() };
+        let plan = Plan {
+            kind: "accounts".to_owned(),
+            action,
+            id: String::new(),
+            may_repeat: true,
+            target,
+            files: Vec::new(),
+        };
         let mut spill = Spill::default();
         for (line, key) in (1..).zip(keys) {
             let row =

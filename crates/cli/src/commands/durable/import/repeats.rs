@@ -1,6 +1,4 @@
-//! Decides in the dry run of an insertion which states are still to be stored.
-
-use std::collections::HashSet;
+//! Decides in the dry run which states are still to be stored.
 
 use clusterluck::durable::import::{Comparison, Existing};
 
@@ -8,10 +6,8 @@ use super::batches::Origin;
 
 #[derive(Default)]
 pub(super) struct Repeats {
-    /// The marks of the rows ahead that an earlier import has stored.
-    applied: HashSet<u64>,
-    /// What the earlier parts of this state have found.
-    so_far: Option<Existing>,
+    /// The number of a state, and what its earlier parts have found.
+    so_far: Option<(usize, Existing)>,
     pub(super) done: Done,
 }
 
@@ -19,36 +15,22 @@ pub(super) struct Repeats {
 #[derive(Default, Clone)]
 pub(super) struct Done(Vec<u64>);
 
-/// What the store has for a state.
-pub(super) struct Found {
-    pub(super) existing: Existing,
-    /// An earlier import has stored it.
-    pub(super) was_applied: bool,
-}
-
 impl Repeats {
-    /// Takes the comparisons in the order of their keys. `None` until the last part of a state.
-    pub(super) fn add(
-        &mut self,
-        origin: &Origin,
-        Comparison { existing, applied }: Comparison,
-    ) -> Option<Found> {
-        self.applied.extend(applied);
-        let existing = self.so_far.take().map_or(existing, |so_far| so_far.max(existing));
-        let Some(mark) = origin.mark else {
-            self.so_far = Some(existing);
-            return None;
-        };
-        let was_applied = self.applied.remove(&mark);
-        if was_applied || existing != Existing::Absent {
-            self.done.insert(origin.number);
+    /// Takes the comparisons in their order, and returns that of a whole state with its last part.
+    pub(super) fn add(&mut self, origin: &Origin, mut comparison: Comparison) -> Option<Comparison> {
+        if let Some((_, so_far)) = self.so_far.take().filter(|(number, _)| *number == origin.number) {
+            comparison.existing = comparison.existing.max(so_far);
         }
-        Some(Found { existing, was_applied })
+        if origin.is_partial {
+            self.so_far = Some((origin.number, comparison.existing));
+            return None;
+        }
+        Some(comparison)
     }
 }
 
 impl Done {
-    fn insert(&mut self, number: usize) {
+    pub(super) fn insert(&mut self, number: usize) {
         if self.0.len() <= number / 64 {
             self.0.resize(number / 64 + 1, 0);
         }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use clusterluck::durable::import::{Existing, Outcome, Rejection};
+use clusterluck::durable::import::{Comparison, Existing, Outcome, Rejection};
 
 use super::batches::{Origin, Packed};
 use super::files::InputFile;
-use super::repeats::{Done, Found, Repeats};
+use super::repeats::{Done, Repeats};
 use crate::commands::durable::documents::{ImportProblem, Imported};
 use crate::datafiles::Fault;
 use crate::datafiles::draft::Cause;
@@ -31,6 +31,8 @@ pub(super) struct Tolerance {
     pub(super) of_other_states: bool,
     /// A key has changed since an earlier import has stored its row.
     pub(super) of_later_changes: bool,
+    /// Any other row replaces the state of its key.
+    pub(super) replaces: bool,
 }
 
 /// The first ones, each with the position of its file.
@@ -77,21 +79,25 @@ impl Report {
             self.reject(file, vec![fault]);
         }
         for (origin, outcome) in packed.origins.into_iter().zip(outcomes) {
-            let of_new_row = |existing| Found { existing, was_applied: false };
+            let of_new_row = |existing| Comparison { existing, was_applied: false };
             match outcome {
                 Outcome::Valid | Outcome::Staged(_) | Outcome::Read(_) => {}
                 Outcome::Stored => self.counts.stored += 1,
                 Outcome::Repeated => self.counts.repeated += 1,
                 Outcome::Compared(comparison) if is_dry_run => {
-                    if let Some(found) = self.repeats.add(&origin, comparison) {
-                        self.add_found(&origin, &found);
+                    if let Some(found) = self.repeats.add(&origin, comparison)
+                        && (found.was_applied
+                            || (found.existing != Existing::Absent && !self.tolerance.replaces))
+                    {
+                        self.repeats.done.insert(origin.number);
+                        self.add_found(&origin, found);
                     }
                 }
                 Outcome::Compared(comparison) if comparison.existing == Existing::Equal => {
-                    self.add_found(&origin, &of_new_row(Existing::Equal));
+                    self.add_found(&origin, of_new_row(Existing::Equal));
                 }
                 Outcome::Compared(_) | Outcome::Kept => {
-                    self.add_found(&origin, &of_new_row(Existing::Different))
+                    self.add_found(&origin, of_new_row(Existing::Different));
                 }
                 Outcome::Rejected(Rejection { element, reason }) => {
                     let element = element.and_then(|place| origin.elements.get(place as usize));
@@ -102,7 +108,7 @@ impl Report {
         }
     }
 
-    fn add_found(&mut self, origin: &Origin, found: &Found) {
+    fn add_found(&mut self, origin: &Origin, found: Comparison) {
         let about = |reason: &str| Fault::new(origin.line, reason);
         match (found.existing, found.was_applied) {
             (Existing::Absent, false) => {}
@@ -114,13 +120,18 @@ impl Report {
             }
             (Existing::Different, false) => self.reject(0, vec![about(OTHER_STATE)]),
             (existing, true) => {
-                let reason = about(if existing == Existing::Absent { DELETED_SINCE } else { CHANGED_SINCE });
+                let (change, advice) = match existing {
+                    Existing::Absent => ("was deleted", "a new --id stores it again"),
+                    _ => ("has changed", "--replace overwrites that"),
+                };
+                let reason = format!("an earlier import has stored it, and its key {change} since");
                 if self.tolerance.of_later_changes {
                     self.counts.repeated += 1;
-                    self.skip(0, reason);
+                    self.skip(0, about(&reason));
                 } else {
                     // It does not block, so that a repetition completes an interrupted import.
-                    self.counts.rejected += u64::from(self.problems.add(0, vec![reason]));
+                    let fault = about(&format!("{reason}: {advice}, and --skip-existing accepts it"));
+                    self.counts.rejected += u64::from(self.problems.add(0, vec![fault]));
                 }
             }
         }
@@ -205,7 +216,5 @@ fn summary(imported: &Imported, has_run: bool) -> String {
 
 const OTHER_STATE: &str =
     "its key has another state: give --replace to overwrite that, or --skip-existing to keep it";
-const CHANGED_SINCE: &str = "an earlier import has stored it, and its key has changed since: --replace overwrites that, and --skip-existing accepts it";
-const DELETED_SINCE: &str = "an earlier import has stored it, and its key was deleted since: a new --id stores it again, and --skip-existing accepts that";
 /// More would bury the first, and the memory is bounded.
 const LINES_MAX: usize = 1_000;

@@ -37,6 +37,14 @@ impl Judge for Slot<'_> {
     fn other_readings(&self, cell: &Cell, line: u64) -> Readings {
         self.converter.borrow_mut().other_readings(cell, line)
     }
+
+    fn may_misread(&self, text: &str) -> bool {
+        self.converter.borrow().may_misread(text)
+    }
+
+    fn as_decimal(&self, cell: &Cell, line: u64) -> Result<Tree, String> {
+        self.converter.borrow_mut().as_decimal(cell, line)
+    }
 }
 
 /// The value of each row.
