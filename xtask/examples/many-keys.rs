@@ -1,6 +1,6 @@
-//! The node of `cargo xtask deep old-stores`: `many-keys <folder> <keys>`.
+//! The node of `cargo xtask deep old-stores`: `many-keys <cookie> <data dir> <id> <keys> <address> <seed>…`.
 //!
-//! It reads the commands `fill` and `check`, and answers each with a line. It ends with its input.
+//! It reads the commands `fill`, `check` and `ready`, and answers each with a line. It ends with its input.
 //! It is built against the crates of each release that has a durable store, so it uses nothing that 0.1.2 lacks, except in
 //! `open`. `old_stores.rs` replaces that for the releases without an app.
 
@@ -35,19 +35,21 @@ impl Note {
 
 #[tokio::main]
 async fn main() -> Result<(), Failed> {
-    let [_, folder, keys] = &Vec::from_iter(std::env::args())[..] else {
+    let [_, cookie, data_dir, id, keys, address, seeds @ ..] = &Vec::from_iter(std::env::args())[..] else {
         return Err("`cargo xtask deep old-stores` starts this program".into());
     };
-    let (cookie, keys) = (Path::new(folder).join("cookie"), keys.parse()?);
+    let (cookie, keys) = (Path::new(cookie), keys.parse()?);
     if !cookie.exists() {
-        Cookie::generate()?.write_new_file(&cookie)?;
+        Cookie::generate()?.write_new_file(cookie)?;
     }
-    let builder = Cluster::builder("ash").cookie_file(cookie).data_dir(Path::new(folder).join("data"));
+    let builder = Cluster::builder(id).cookie_file(cookie).data_dir(data_dir).listen(address);
+    let builder = seeds.iter().fold(builder, Builder::meet);
     let (cluster, store) = open(builder).await?;
     let notes = store.kind::<Note>("notes");
     store.ready(PATIENCE).await?;
     let mut commands = BufReader::new(tokio::io::stdin()).lines();
     while let Some(command) = commands.next_line().await? {
+        let keys = if command == "ready" { 0 } else { keys };
         let visits = (0..CALLERS).map(|first| visit(notes.clone(), first, keys, command == "fill"));
         JoinSet::from_iter(visits).join_all().await.into_iter().collect::<Result<(), _>>()?;
         println!("done");

@@ -37,7 +37,7 @@ enum Kind {
     Durable,
     /// Durable servers in the simulation, under faults and changes of their replication factor
     Factor,
-    /// The bank while the version of its store rises
+    /// The bank while its nodes are upgraded, and the version of its store rises
     StoreVersion,
     /// Backups, `terminate`, schedules, retention, and streams that drop events
     Upkeep,
@@ -69,7 +69,7 @@ enum Kind {
     Mutants,
     /// Rolling upgrades from the latest release to today's build, with calls, tables, locks and durable servers under load
     Upgrade,
-    /// A store of each release with 1,000,000 keys, which is killed while its rows move into sorted files
+    /// A store of each release with 1,000,000 keys, which is killed while its rows are copied into sorted files; two of three nodes
     OldStores,
     /// Elections among lock voters of the latest release and of today's build
     MixedVoters,

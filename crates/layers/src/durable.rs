@@ -104,11 +104,11 @@ impl DurableLayer {
         if self.base.holds_store_version { settings.hold_version(true) } else { settings }
     }
 
-    /// Opens the store. Unless the settings are invalid, a failure returns the task that retries it.
+    /// Opens the store. A failure that may pass returns the task that retries it.
     ///
     /// # Errors
     ///
-    /// [`OpenError`] for invalid settings, or if the node has no data directory.
+    /// [`OpenError`] for invalid settings, if the node has no data directory, and for an old folder that cannot be raised.
     pub async fn open_or_retry(
         &self,
         settings: Settings,
@@ -120,7 +120,12 @@ impl DurableLayer {
         };
         match open().await {
             Ok(_) => Ok(None),
-            Err(error @ (OpenError::NoDataDir | OpenError::Settings { .. })) => Err(error),
+            Err(
+                error @ (OpenError::NoDataDir
+                | OpenError::Settings { .. }
+                | OpenError::HeldVersion { .. }
+                | OpenError::NoRoom { .. }),
+            ) => Err(error),
             Err(error) => {
                 self.is_retried.store(true, Ordering::Relaxed);
                 Ok(Some(Box::pin(async move { drop(retry::until_open(report::SUBJECT, error, open).await) })))

@@ -1,11 +1,11 @@
 //! A bank of durable servers under a nemesis.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clusterluck::durable::names::Server;
-use clusterluck::durable::{Caller, Kind, Problem, Settings, Store};
+use clusterluck::durable::{Caller, Kind, STORE_VERSION, Settings, Store};
 use clusterluck::sim::bank::{self, Account};
 use clusterluck::sim::{self, Fault, SECOND, World};
 
@@ -24,7 +24,6 @@ pub const STORY: Story = Story {
         SCRUB,
         "sorted files are merged",
         "the journal is renewed",
-        "rows have moved from state.redb to a sorted file",
         REBUILD,
     ],
     storm: Duration::from_secs(30),
@@ -42,10 +41,10 @@ pub const FACTOR: Story = Story {
 
 pub const UPGRADE: Story = Story {
     name: "upgrade",
-    branches: &[COMPARED],
+    branches: &[COMPARED, "a leader raises the version of an old shard"],
     storm: Duration::from_secs(12),
     recovery: Duration::from_secs(10),
-    run: |world, plan| Box::pin(raise_version(world, plan)),
+    run: |world, plan| Box::pin(upgrade(world, plan)),
 };
 
 /// All machines have load on the accounts.
@@ -90,66 +89,43 @@ async fn change_factor(world: World, plan: Plan) -> sim::Result<Stage> {
     stage.audit(audit).await
 }
 
-/// One node holds the store's version, and restarts without that setting during the storm. The members stay.
-async fn raise_version(world: World, plan: Plan) -> sim::Result<Stage> {
-    let is_held = Arc::new(AtomicBool::new(true));
-    let holds = Arc::clone(&is_held);
+/// An odd seed upgrades a store of an old release, and an even one raises the version of this release to the next. The members stay.
+async fn upgrade(world: World, plan: Plan) -> sim::Result<Stage> {
+    let is_old = !world.seed().is_multiple_of(2);
+    let upgraded = Arc::<Mutex<BTreeSet<String>>>::default();
+    let known = Arc::clone(&upgraded);
     let settings = move |settings: Settings| {
-        let is_holder = ::sim::Machine::current().is_some_and(|machine| machine.name() == HOLDER);
-        settings.hold_version(is_holder && holds.load(Ordering::Relaxed))
+        let name = ::sim::Machine::current().map(|machine| machine.name()).unwrap_or_default();
+        match (is_old, known.lock().expect("nothing panics with it").contains(&name)) {
+            (true, false) => settings.pretend_versions(STORE_VERSION - 1..=STORE_VERSION - 1),
+            (true, true) => settings,
+            (false, is_upgraded) => settings
+                .pretend_versions(STORE_VERSION..=STORE_VERSION + 1)
+                .hold_version(name == HOLDER && !is_upgraded),
+        }
     };
     let stage = start(&world, settings).await?;
+    let first_version = STORE_VERSION - u32::from(is_old);
     world.run_for(SECOND).await;
-    check_version(&stage, 1).await?;
-    let release = async {
-        world.run_for(plan.storm * u32::try_from(world.random().below(75)).expect("it is small") / 100).await;
-        is_held.store(false, Ordering::Relaxed);
-        world.kill(HOLDER);
-        world.restart(HOLDER);
+    check_version(&stage, first_version).await?;
+    let restarts = async {
+        let mut names = if is_old { stage.nodes.names() } else { vec![HOLDER.to_owned()] };
+        let pause_max = plan.storm * 3 / 4 / u32::try_from(names.len()).expect("they are few");
+        while !names.is_empty() {
+            world
+                .run_for(pause_max * u32::try_from(world.random().below(100)).expect("it is small") / 100)
+                .await;
+            let name = names.swap_remove(world.random().index(names.len()));
+            upgraded.lock().expect("nothing panics with it").insert(name.clone());
+            world.kill(&name);
+            world.restart(&name);
+        }
     };
-    tokio::join!(world.nemesis(plan.faults.clone().without(Fault::MEMBERSHIP), plan.storm), release);
-    let (settled, recovered) =
-        tokio::join!(world.settle(plan.recovery), recover_at_version_1(&world, &stage, plan.recovery));
-    settled.and(recovered)?;
+    tokio::join!(world.nemesis(plan.faults.clone().without(Fault::MEMBERSHIP), plan.storm), restarts);
+    world.settle(plan.recovery).await?;
     let stage = stage.audit(audit).await?;
     check_healing(&world, &stage.nodes, HEALING).await?;
-    check_version(&stage, clusterluck::durable::STORE_VERSION).await.map(|()| stage)
-}
-
-/// The log of version 1 cannot tell a torn write from damage. So one on a node, and a lost disk on another, look like a lost quorum,
-/// and need an operator. The torn write was never acknowledged, so the audit still allows no loss.
-async fn recover_at_version_1(world: &World, stage: &Stage, within: Duration) -> sim::Result {
-    // A doubt rightly lasts while another voter is still reopening its files.
-    let (deadline, mut open_for_secs) = (world.elapsed() + within, 0);
-    while open_for_secs < 3 {
-        if world.elapsed() >= deadline {
-            return Ok(());
-        }
-        world.run_for(SECOND).await;
-        open_for_secs = if are_files_open(stage).await { open_for_secs + 1 } else { 0 };
-    }
-    for node in stage.nodes.names() {
-        let recover = |store: Arc<Store>| async move {
-            let is_in_doubt = |problem: &Problem| matches!(problem, Problem::InDoubt { .. });
-            if store.status().is_some_and(|it| it.version == 1 && it.problems.iter().any(is_in_doubt)) {
-                store.recover_accepting_loss().await?;
-            }
-            Ok::<_, clusterluck::durable::Error>(())
-        };
-        stage.nodes.on(&node, recover).await??;
-    }
-    Ok(())
-}
-
-async fn are_files_open(stage: &Stage) -> bool {
-    let is_closed = |problem: &Problem| matches!(problem, Problem::Disk { .. });
-    for node in stage.nodes.names() {
-        let status = stage.nodes.on(&node, |store| async move { store.status() }).await;
-        if status.ok().flatten().is_none_or(|status| status.problems.iter().any(is_closed)) {
-            return false;
-        }
-    }
-    true
+    check_version(&stage, first_version + 1).await.map(|()| stage)
 }
 
 pub async fn check_version(stage: &Stage, expected: u32) -> sim::Result {

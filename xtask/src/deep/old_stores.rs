@@ -1,5 +1,5 @@
-//! Today's build opens a store of each release with 1,000,000 keys, and is killed while it moves their rows into sorted files.
-//! The rows of a store of version 5 are there already.
+//! Today's build opens a store of each release with 1,000,000 keys, and is killed while it copies their rows into sorted files.
+//! The rows of a store of version 5 are there already. Then two of three nodes open a replicated store of that release.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,11 +7,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use testkit::{Process, until};
+use testkit::{Port, Process, until};
 
 use super::Verdict;
 use crate::cargo::{self, cargo};
 use crate::released::{RELEASES, write_package};
+use crate::stopwatch::Stopwatch;
 
 /// Takes the releases whose version contains `only`.
 pub(super) fn run(root: &Path, only: &str) -> Result<Verdict> {
@@ -21,8 +22,12 @@ pub(super) fn run(root: &Path, only: &str) -> Result<Verdict> {
     for release in releases {
         let (released, folder) =
             (build(root, &release.tree(root)?, release.version)?, root.join(FOLDER).join("store"));
-        match open(&released, &today, &folder, release.store_version < Some(SORTED_VERSION)) {
-            Ok(kills) => opened.push(format!("{} after {kills} kills", release.version)),
+        let checked = open(&released, &today, &folder, release.store_version < Some(SORTED_VERSION))
+            .and_then(|figures| open_two_of_three(&released, &today, &folder).map(|()| figures));
+        match checked {
+            Ok((kills, took)) => {
+                opened.push(format!("{} in {took:.1?} after {kills} kills", release.version))
+            }
             Err(error) => {
                 return Ok(Verdict::Failed(format!(
                     "{}: {error:#} (in {})",
@@ -33,7 +38,10 @@ pub(super) fn run(root: &Path, only: &str) -> Result<Verdict> {
         }
     }
     ensure!(!opened.is_empty(), "no release with a durable store is named `{only}`");
-    Ok(Verdict::Passed(format!("stores of {KEYS} keys are whole: {}", opened.join(", "))))
+    Ok(Verdict::Passed(format!(
+        "stores of {KEYS} keys are whole, and two of three nodes serve: {}",
+        opened.join(", ")
+    )))
 }
 
 /// Builds `examples/many-keys.rs` against the crates of a tree.
@@ -57,16 +65,14 @@ fn build(root: &Path, tree: &Path, name: &str) -> Result<PathBuf> {
     Ok(program)
 }
 
-/// Returns how often today's build was killed before it had moved all rows.
-fn open(released: &Path, today: &Path, folder: &Path, moves: bool) -> Result<usize> {
+/// Returns how often today's build was killed before it had copied all rows, and how long its first whole start has taken.
+fn open(released: &Path, today: &Path, folder: &Path, is_copied: bool) -> Result<(usize, Duration)> {
     if folder.exists() {
         fs::remove_dir_all(folder)?;
     }
     fs::create_dir_all(folder)?;
-    let start = |program: &Path| {
-        Process::node(Command::new(program).arg(folder).arg(KEYS.to_string()), &folder.join("log"))
-    };
-    let store = folder.join("data/durable");
+    let start = |program: &Path| start(program, folder, ("alone", "ash"), KEYS, &["127.0.0.1:0".to_owned()]);
+    let store = folder.join("alone/durable");
     let has_moved =
         || Ok::<_, anyhow::Error>(fs::metadata(store.join("state.redb"))?.len() < EMPTY_STATE_BYTES_MAX);
 
@@ -74,26 +80,54 @@ fn open(released: &Path, today: &Path, folder: &Path, moves: bool) -> Result<usi
     perform(&mut node, "fill")?;
     node.kill();
 
-    if !moves {
-        return perform(&mut start(today)?, "check").map(|()| 0);
-    }
-
     let mut kills = 0;
-    for mib in KILLED_AT_MIB {
+    for mib in KILLED_AT_MIB.into_iter().filter(|_| is_copied) {
         let mut node = start(today)?;
         let is_due = || Ok::<_, anyhow::Error>(sorted_bytes(&store)? >= mib << 20 || has_moved()?);
-        until(PATIENCE, || is_due()?.then_some(()).context("no rows have moved"))?;
+        until(PATIENCE, || is_due()?.then_some(()).context("no rows were copied"))?;
         node.kill();
-        kills += usize::from(!has_moved()?);
+        ensure!(!has_moved()?, "the kill at {mib} MiB has not interrupted the copy");
+        kills += 1;
     }
-    ensure!(kills > 0, "no kill has interrupted the move");
 
+    let stopwatch = Stopwatch::start();
     let mut node = start(today)?;
-    perform(&mut node, "check").context("while the rows move")?;
-    until(PATIENCE, || has_moved()?.then_some(()).context("state.redb has not shrunk"))?;
+    perform(&mut node, "ready")?;
+    let took = stopwatch.passed();
+    ensure!(has_moved()?, "state.redb has not shrunk");
     node.kill();
-    perform(&mut start(today)?, "check").context("after the rows have moved")?;
-    Ok(kills)
+    perform(&mut start(today)?, "check")?;
+    Ok((kills, took))
+}
+
+/// The founder stays away.
+fn open_two_of_three(released: &Path, today: &Path, folder: &Path) -> Result<()> {
+    let ports = [Port::reserve()?, Port::reserve()?, Port::reserve()?];
+    let start = |program: &Path, number: usize| {
+        let mut addresses = Vec::from_iter(ports.iter().map(|port| format!("127.0.0.1:{}", port.number)));
+        addresses.rotate_left(number);
+        let id = ["ash", "birch", "cedar"][number];
+        start(program, folder, (id, id), REPLICATED_KEYS, &addresses)
+    };
+    let mut nodes = [start(released, 0)?, start(released, 1)?, start(released, 2)?];
+    perform(&mut nodes[0], "fill").context("on three nodes")?;
+    nodes.iter_mut().for_each(Process::kill);
+    let mut nodes = [start(today, 1)?, start(today, 2)?];
+    perform(&mut nodes[0], "check").context("on two of three nodes")?;
+    perform(&mut nodes[1], "fill").context("on two of three nodes")
+}
+
+/// The first address is its own, and the others are its seeds.
+fn start(
+    program: &Path,
+    folder: &Path,
+    (name, id): (&str, &str),
+    keys: usize,
+    addresses: &[String],
+) -> Result<Process> {
+    let mut command = Command::new(program);
+    command.args([folder.join("cookie"), folder.join(name)]).args([id, &keys.to_string()]).args(addresses);
+    Process::node(&mut command, &folder.join(format!("{name}.log")))
 }
 
 fn perform(node: &mut Process, command: &str) -> Result<()> {
@@ -106,7 +140,7 @@ fn perform(node: &mut Process, command: &str) -> Result<()> {
     outcome?.map(drop).with_context(|| format!("`{command}` has failed: {}", node.log()))
 }
 
-/// A merge may remove a file meanwhile.
+/// A start may remove a file meanwhile.
 fn sorted_bytes(store: &Path) -> Result<u64> {
     let files = fs::read_dir(store)?
         .flatten()
@@ -117,8 +151,9 @@ fn sorted_bytes(store: &Path) -> Result<u64> {
 /// The first version of the store with sorted files.
 const SORTED_VERSION: u64 = 5;
 const KEYS: usize = 1_000_000;
+const REPLICATED_KEYS: usize = 10_000;
 /// The sizes of all sorted files. Their rows take about 120 MiB, in two shards.
-const KILLED_AT_MIB: [u64; 4] = [8, 40, 75, 105];
+const KILLED_AT_MIB: [u64; 4] = [8, 35, 60, 85];
 const EMPTY_STATE_BYTES_MAX: u64 = 16 << 20;
 const PATIENCE: Duration = Duration::from_secs(900);
 const PROGRAM: &str = "many-keys";

@@ -28,12 +28,17 @@ pub(super) use self::builds::Prebuilt;
 use self::clients::{Clients, Seen, Work};
 use self::nodes::Ring;
 use super::Verdict;
-use crate::released::Release;
+use crate::released::{LATEST, Release};
 use crate::stopwatch::Stopwatch;
 
 /// Runs both clusters, or only `traffic` or `durable`.
 pub(super) fn run(root: &Path, limit: Duration, prebuilt: &Prebuilt, only: &str) -> Result<Verdict> {
     ensure!(["", "traffic", "durable"].contains(&only), "--only takes `traffic` or `durable`");
+    ensure!(
+        prebuilt.from.version == LATEST.version
+            || (only == "durable" && prebuilt.from.store_version >= Some(4)),
+        "only the latest release works beside this one; `--from 0.1.5 --only durable` checks the fence against older ones"
+    );
     let builds = (only != "durable").then(|| prebuilt.builds(root)).transpose()?;
     let binaries = (only != "traffic").then(|| prebuilt.command_lines(root)).transpose()?;
     let (mut total, mut deposits, mut runs) = (Work::default(), 0, 0);

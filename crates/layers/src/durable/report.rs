@@ -1,7 +1,7 @@
 //! The durable store in readiness, `doctor` and `ok-to-stop`.
 
 use control::{Dataset, Finding, NodeStatus, ReplicaSet, ReplicaState, Replication, Severity};
-use durable::{Part, Problem, ShardStatus, Status};
+use durable::{Part, Problem, STORE_VERSION, ShardStatus, Status};
 use netkernel::NodeId;
 
 use super::problems::finding;
@@ -81,7 +81,7 @@ fn outdated(Status { version, outdated, .. }: &Status) -> Option<Finding> {
     let nodes = outdated.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
     let (problem, advice) = match version {
         _ if outdated.is_empty() => return None,
-        ..durable::STORE_VERSION => (format!("stays at version {version} because of {nodes}"), VERSION_WAITS),
+        ..STORE_VERSION => (format!("stays at version {version} because of {nodes}"), VERSION_WAITS),
         _ => (format!("has version {version}, and places no replicas on {nodes}"), VERSION_ROSE),
     };
     Some(Finding::new("store-version", Severity::Warning, SUBJECT, problem, advice))
@@ -145,14 +145,15 @@ fn dataset(store: &Status) -> Option<Dataset> {
     Some(dataset)
 }
 
-const OPENING: &str = "wait: after a crash a node verifies all its files, and logs how far it has come";
+const OPENING: &str =
+    "wait: the first start of an old or restored store copies its rows, and logs how far it has come";
 const NO_LEADER: &str = "start a quorum of their replicas and check connectivity; if they are permanently lost, see `clusterluck durable recover`";
 const NOT_REPLICATED: &str =
     "a new shard waits for a replica on each member, up to the replication factor: open the store on all";
 const SPLIT_WAITS: &str = "the shard goes on serving: remove the obstacle, or stop the attempts with `clusterluck durable grow off`";
 const READ_ONLY: &str = "it rejects changes, and runs no reminder, message, consumer or workflow; `clusterluck durable writable` ends that";
 const NOT_RETRIED: &str = "fix the cause, and open the store again or restart the node";
-const VERSION_WAITS: &str = "a release with that version can still open the store; to finish the upgrade, run these members with this release, and without `--hold-store-version`, its variable, or `hold_version` in the code; one that reports `disk-low` or `disk-full` needs free space of the size of its `state.redb`, plus 300 MiB";
+const VERSION_WAITS: &str = "a release with that version can still open the store; to finish the upgrade, run these members with this release, and without `--hold-store-version`, its variable, or `hold_version` in the code";
 const VERSION_ROSE: &str = "run these members with this release, and without `--hold-store-version`, its variable, or `hold_version` in the code; the store can no longer be rolled back";
 
 #[cfg(test)]
@@ -190,6 +191,12 @@ mod tests {
             (Problem::DiskFull { available_bytes: 1 << 20 }, "disk-full", Fault, Serving),
             (Problem::StalledDisk, "stalled-disk", NotReady, Failed),
             (Problem::ReplicasDiffer { shards: vec![3] }, "replicas-differ", Fault, Serving),
+            (
+                Problem::OldMembers { nodes: vec![NodeId::new("birch").unwrap()] },
+                "old-members",
+                Fault,
+                Serving,
+            ),
             (Problem::InDoubt { shards: vec![3] }, "in-doubt", Warning, CatchingUp),
             (Problem::Unreadable { key: text(), reason: text() }, "unreadable-state", Fault, Serving),
             (
@@ -223,7 +230,7 @@ mod tests {
     #[test]
     fn outdated_members_are_named_with_what_can_still_be_done() {
         assert_eq!(reported(|_| {}).0.findings, []);
-        for (version, advice) in [(1, VERSION_WAITS), (4, VERSION_WAITS), (5, VERSION_ROSE)] {
+        for (version, advice) in [(STORE_VERSION - 1, VERSION_WAITS), (STORE_VERSION, VERSION_ROSE)] {
             let birch = vec![NodeId::new("birch").unwrap()];
             let (status, _) = reported(|store| (store.version, store.outdated) = (version, birch));
             assert!(status.findings[0].problem.ends_with("birch"));

@@ -54,7 +54,7 @@ fn overwrite_register(value: u8) -> sim::Result {
     let mut lists = write.open_table(TableDefinition::<u64, &[u8]>::new("files"))?;
     let (table, list) = lists.first()?.map(|(table, list)| (table.value(), list.value().to_vec())).unwrap();
     let (mut ids, unmerged_since_ms): (Vec<u64>, Option<u64>) = postcard::from_bytes(&list)?;
-    let stack = Stack::new(ids.iter().map(|id| folder.open(*id)).collect::<Result<_, _>>()?, None);
+    let stack = Stack::new(ids.iter().map(|id| folder.open(*id)).collect::<Result<_, _>>()?);
     let row = stack.scan(b"S", b"T", Order::Ascending)?.next().ok_or("no state")??;
     let mut state = row.value()?.to_vec();
     let start = state.windows(5).position(|bytes| bytes == b"right").ok_or("no value")?;

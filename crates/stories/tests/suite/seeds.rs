@@ -57,9 +57,11 @@ fn the_bank_keeps_every_promise() {
 #[test]
 fn the_bank_keeps_every_promise_while_its_replication_factor_or_its_version_changes() {
     let kinds = [Fault::Crash, Fault::Partition];
-    for story in [bank::FACTOR, bank::UPGRADE] {
+    // An odd seed of the upgrade begins with an old release, and an even one ends with the next.
+    let to_next = Story { branches: bank::FACTOR.branches, ..bank::UPGRADE };
+    for (story, seed) in [(bank::FACTOR, 0), (to_next, 0), (bank::UPGRADE, 1)] {
         let story = Story { storm: 6 * SECOND, recovery: 5 * SECOND, ..story };
-        let summary = one_seed(story, Faults::only(kinds).each_once(), 0);
+        let summary = one_seed(story, Faults::only(kinds).each_once(), seed);
         assert!(kinds.iter().all(|kind| summary.faults.contains_key(kind)), "{summary}");
         assert_eq!(summary.unreached(), [""; 0]);
     }
@@ -131,8 +133,6 @@ fn seeds_that_have_failed_pass() {
         (archive::STORY, 1_000_958), // a restore after two crashes holds a run back for a minute
         (bank::STORY, 1_000_520), // all members that a client knows leave, while the one that it follows hangs
         (bank::STORY, 1_001_010), // a flipped bit in the header of `state.redb` hides its last commit
-        (bank::UPGRADE, 1_000_348), // a torn write at version 1, and a lost disk on another node
-        (bank::UPGRADE, 1_001_515), // a doubt that ends by itself when a voter has reopened its files
         (changes::STORY, 1_001_451), // a prepared turn commits after its key should have expired
         (collections::STORY, 993), // a reader meets a leader without a quorum
         (collections::STORY, 2_843), // a leader wants a voter on a node that has already drained

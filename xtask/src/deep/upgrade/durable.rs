@@ -1,7 +1,7 @@
 //! A rolling upgrade of the durable store under load, with rollbacks. If the release has an older store, its version must rise.
 //!
-//! Only the two `clusterluck` binaries take part. Their nodes run the demo's accounts, and their command lines make the deposits.
-//! From version 2 on they also run its workflow, and from version 3 on an operator [repairs](super::repairs) some runs.
+//! Only the two `clusterluck` binaries take part. Their nodes run the demo's accounts and its workflow, their command lines make the
+//! deposits, and an operator [repairs](super::repairs) some runs. An earlier release than the latest is behind the fence, and gets no rollback.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,15 +16,15 @@ use super::deposits::{self, Deposits};
 use super::nodes::IDS;
 use super::orders::Orders;
 use super::repairs::{Batch, Operator};
+use crate::released::LATEST;
 use crate::stopwatch::Stopwatch;
 
 /// One upgrade from a version of the store. Returns the numbers of acknowledged deposits and of workflow runs.
 pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) -> Result<(u64, u64)> {
     let [ash, birch, cedar] = IDS;
     let mut fleet = Fleet::new(folder, released, &[ash, birch, cedar, LATE])?;
-    let flags = if version > 1 { [STORE, &["--demo-orders"]].concat() } else { STORE.to_vec() };
     for id in IDS {
-        fleet.start(released, id, &flags)?;
+        fleet.start(released, id, STORE)?;
     }
     let deposits = Deposits::start(&fleet, [released, new], &IDS);
     let mut store = Store {
@@ -35,26 +35,20 @@ pub(super) fn upgrade(released: &Path, version: u64, new: &Path, folder: &Path) 
         finished: Vec::new(),
         released,
         new,
-        flags,
         version,
         stopwatch: Stopwatch::start(),
     };
     store.settle(ash, "three released nodes serve deposits")?;
-    if version > 1 {
-        store.orders = Some(Orders::new(&store.fleet, released, ash)?);
-        store.settle(ash, "they have begun runs")?;
-    }
-    if version > 2 {
-        let operator = Operator { fleet: &store.fleet, program: released, via: ash };
-        store.waiting = (0..BATCHES).map(|number| Batch::begin(number, &operator)).collect::<Result<_>>()?;
-        store.settle(ash, "they have cancelled, resumed and rewound runs")?;
-    }
+    store.orders = Some(Orders::new(&store.fleet, released, ash)?);
+    store.settle(ash, "they have begun runs")?;
+    let operator = Operator { fleet: &store.fleet, program: released, via: ash };
+    store.waiting = (0..BATCHES).map(|number| Batch::begin(number, &operator)).collect::<Result<_>>()?;
+    store.settle(ash, "they have cancelled, resumed and rewound runs")?;
 
-    let late = if version < VERSION {
-        Some(raise_version(&mut store)?)
-    } else {
-        mix_builds(&mut store)?;
-        None
+    let late = match version {
+        _ if Some(version) < LATEST.store_version => pass_the_fence(&mut store).map(|()| None)?,
+        VERSION => mix_builds(&mut store).map(|()| None)?,
+        _ => Some(raise_version(&mut store)?),
     };
     let Store { fleet, deposits, orders, finished, .. } = store;
     let runs = orders.map_or(Ok(0), |orders| orders.audit(&fleet, new, ash, &finished))?;
@@ -86,6 +80,26 @@ fn mix_builds(store: &mut Store<'_>) -> Result<()> {
     store.finish_batch(ash, Run::Released)
 }
 
+/// The old nodes serve while they are a quorum, and then the new ones do. One of each serves nothing.
+fn pass_the_fence(store: &mut Store<'_>) -> Result<()> {
+    let [ash, birch, cedar] = IDS;
+    store.stop(ash, Stop::Graceful)?;
+    store.start(ash, Run::New)?;
+    store.deposits.progress().context("on two old nodes")?;
+    store.fleet.kill(birch);
+    // The replies that were on their way.
+    std::thread::sleep(STALL);
+    let before = store.deposits.count();
+    std::thread::sleep(STALL);
+    ensure!(store.deposits.count() == before, "an old and a new node have formed a quorum");
+    store.start(birch, Run::New)?;
+    store.deposits.progress().context("on two new nodes")?;
+    store.replace(cedar, Stop::Kill, Run::New)?;
+    has_version(&store.status(cedar)?, VERSION)?;
+    (0..BATCHES).try_for_each(|_| store.finish_batch(ash, Run::New))?;
+    store.release_refuses(cedar, Stop::Graceful)
+}
+
 /// Returns the deposits through a released node that joins last.
 fn raise_version(store: &mut Store<'_>) -> Result<Deposits> {
     let [ash, birch, cedar] = IDS;
@@ -93,15 +107,8 @@ fn raise_version(store: &mut Store<'_>) -> Result<Deposits> {
     store.finish_batch(ash, Run::New)?;
     store.replace(birch, Stop::Graceful, Run::New)?;
     store.keeps_its_version(ash, "cedar runs the release")?;
-    if store.version < 3 {
-        store.rejects_split(ash, cedar)?;
-    } else {
-        store.split(ash, 0).context("splitting beside a release that knows splits")?;
-        store.settle(ash, "a shard has split beside cedar")?;
-    }
-    if store.version == 1 {
-        store.rejects_transactions(ash, cedar)?;
-    }
+    store.split(ash, 0).context("splitting beside the release")?;
+    store.settle(ash, "a shard has split beside cedar")?;
     store.replace(birch, Stop::Kill, Run::Released)?;
     store.replace(birch, Stop::Graceful, Run::Holding)?;
     store.replace(cedar, Stop::Graceful, Run::New)?;
@@ -146,8 +153,6 @@ struct Store<'a> {
     finished: Vec<Batch>,
     released: &'a Path,
     new: &'a Path,
-    /// Of each node with the store.
-    flags: Vec<&'static str>,
     /// The release's.
     version: u64,
     stopwatch: Stopwatch,
@@ -171,11 +176,9 @@ impl Store<'_> {
 
     fn start(&mut self, id: &str, run: Run) -> Result<()> {
         match run {
-            Run::Released => self.fleet.start(self.released, id, &self.flags),
-            Run::New => self.fleet.start(self.new, id, &self.flags),
-            Run::Holding => {
-                self.fleet.start(self.new, id, &[&self.flags[..], &["--hold-store-version"]].concat())
-            }
+            Run::Released => self.fleet.start(self.released, id, STORE),
+            Run::New => self.fleet.start(self.new, id, STORE),
+            Run::Holding => self.fleet.start(self.new, id, &[STORE, &["--hold-store-version"]].concat()),
         }
     }
 
@@ -214,23 +217,6 @@ impl Store<'_> {
         self.observe(via, |status| has_version(status, self.version))
             .with_context(|| format!("the version must stay while {because}"))?;
         self.settle(via, &format!("the version stays {} while {because}", self.version))
-    }
-
-    /// A transaction fails and names the released member, whichever build leads its home.
-    fn rejects_transactions(&self, via: &str, released: &str) -> Result<()> {
-        for number in 0..HOMES_TRIED {
-            let error =
-                self.transact(via, number).err().context("a transaction has committed at version 1")?;
-            ensure!(error.to_string().contains(&format!("`{released}`")), "it names no member: {error}");
-        }
-        Ok(())
-    }
-
-    /// The refusal names the released member.
-    fn rejects_split(&mut self, via: &str, released: &str) -> Result<()> {
-        let error = self.split(via, 0).err().context("a shard has split beside a released member")?;
-        ensure!(error.to_string().contains(&format!("`{released}`")), "it names no member: {error}");
-        self.settle(via, &format!("no shard splits beside {released}"))
     }
 
     /// All shards split, so half of the keys move.
@@ -283,8 +269,7 @@ impl Store<'_> {
         self.start(LATE, Run::Released)?;
         let mut late = Deposits::start(&self.fleet, [self.released; 2], &[LATE]);
         late.progress().context("through a released node")?;
-        // Release 0.1.2 has no transactions.
-        for number in (0..HOMES_TRIED).filter(|_| self.version > 1) {
+        for number in 0..HOMES_TRIED {
             self.transact(LATE, number).context("a transaction through a released node")?;
         }
         self.observe(IDS[0], |status| has_version(status, VERSION).and_then(|()| has_no_role(status, LATE)))?;
@@ -368,12 +353,14 @@ fn is_intact(before: &Files, after: &Files) -> Result<()> {
 const VERSION: u64 = 5;
 /// They finish among both builds, after the rollback of all nodes, and after the upgrade of all.
 const BATCHES: usize = 3;
-const STORE: &[&str] = &["--durable", IDS[0], "--demo-accounts"];
+const STORE: &[&str] = &["--durable", IDS[0], "--demo-accounts", "--demo-orders"];
 const REFUSAL: &str = "which a newer release wrote";
 /// The released node that joins after the version has risen.
 const LATE: &str = "dogwood";
 /// Longer than the store takes to raise its version, or to give a new member a replica.
 const OBSERVED: Duration = Duration::from_secs(10);
+/// Longer than an election.
+const STALL: Duration = Duration::from_secs(4);
 /// Enough for each node to lead one.
 const HOMES_TRIED: u32 = 16;
 const RISES_WITHIN: Duration = Duration::from_secs(60);

@@ -52,26 +52,10 @@ impl<'a> Ring<'a> {
 
     /// Stops a node gracefully, and restarts it with another build.
     pub(super) fn replace(&mut self, id: &str, build: &Build) -> Result<()> {
-        until(AGREED_WITHIN, || self.is_ok_to_stop(id))
+        until(AGREED_WITHIN, || self.fleet.ask(&self.builds[1].clusterluck, IDS[0], &["ok-to-stop", id]))
             .with_context(|| format!("`{id}` is never safe to stop"))?;
         self.fleet.stop(id)?;
         self.start(build, id)
-    }
-
-    /// As the runbook says: `ok-to-stop`, and while that depends on an older release, `compare` and `locks`.
-    fn is_ok_to_stop(&self, id: &str) -> Result<()> {
-        let ask = |words: &[&str]| self.fleet.ask(&self.builds[1].clusterluck, IDS[0], words);
-        ask(&["ok-to-stop", id]).map(drop).or_else(|_| {
-            ask(&["table", "load", "compare"])?;
-            let voters = ask(&["locks"])?["voters"].take();
-            let is_current =
-                |voter: &Value| voter["behind"].as_u64().is_some_and(|behind| behind <= BEHIND_MAX);
-            ensure!(
-                voters.as_array().is_some_and(|all| all.iter().all(is_current)),
-                "a voter is behind: {voters}"
-            );
-            Ok(())
-        })
     }
 
     /// Waits until every node shows both command lines the same ring. Returns how long that took.
@@ -119,5 +103,3 @@ impl<'a> Ring<'a> {
 
 /// How long three nodes may take to be one ring after one was replaced.
 const AGREED_WITHIN: Duration = Duration::from_secs(30);
-/// A voter under load is always a few entries behind.
-const BEHIND_MAX: u64 = 64;

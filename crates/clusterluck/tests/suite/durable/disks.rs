@@ -291,14 +291,18 @@ fn disks_that_fill_together_warn_and_then_reject_only_writes_that_add_data() {
     on_nodes(3, |site| async move {
         site.world.members().iter().for_each(|node| site.world.limit_disk(node, CAPACITY_BYTES));
         let (mut stored, mut has_warned) = (0, false);
-        while set(&site, stored).await.is_ok() {
+        let error = loop {
+            // A full leader hands over, so the outcome of the first write that fails may be unknown.
+            if set(&site, stored).await.is_err()
+                && let Err(error) = set(&site, stored).await
+            {
+                break error;
+            }
             stored += 1;
             site.world.run_for(SECOND / 50).await;
             let problems = status(&site, "n1").await.unwrap().problems;
             has_warned |= matches!(problems[..], [Problem::DiskLow { .. }]);
-        }
-        // A full leader hands over, so the outcome of the first write that fails may be unknown.
-        let error = set(&site, stored).await.unwrap_err();
+        };
         assert!(error.is_disk_full() && has_warned, "{error}");
         for node in site.world.members() {
             // The reserve, and the room to merge one of four shards.

@@ -90,10 +90,13 @@ pub(super) fn copy_archive(objects: &MemoryObjects) -> Files {
     objects.into_iter().map(|(name, bytes)| (format!("{ARCHIVE}/{name}"), bytes.to_vec())).collect()
 }
 
-pub(super) async fn restore_archive(golden: &Path, time: Option<SystemTime>) -> sim::Result {
+pub(super) fn archive(golden: &Path) -> sim::Result<MemoryObjects> {
     let objects = MemoryObjects::default();
-    upload(&golden.join(ARCHIVE), "", &objects)?;
-    let history = objects.archive().history().await?;
+    upload(&golden.join(ARCHIVE), "", &objects).map(|()| objects)
+}
+
+pub(super) async fn restore_archive(golden: &Path, time: Option<SystemTime>) -> sim::Result {
+    let history = archive(golden)?.archive().history().await?;
     let node = "n1".parse()?;
     history.restore(time, (Path::new("/data"), &node), &Settings::default(), drop).await?;
     Ok(())

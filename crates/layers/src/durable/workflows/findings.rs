@@ -91,13 +91,9 @@ impl Paused {
 impl DurableLayer {
     pub(super) async fn check_workflows(self: Arc<Self>, _: CheckWorkflows) -> Result<Vec<Finding>, Failure> {
         let store = self.service.caller();
-        // Release 0.1.4 does not say what it declares.
-        let compares = self.service.status().is_some_and(|status| status.version >= 4);
         let mut findings = Vec::new();
         for kind in &self.workflow_kinds().await? {
-            if compares {
-                findings.extend(stuck::differing_schedules(&store, &kind.name).await);
-            }
+            findings.extend(stuck::differing_schedules(&store, &kind.name).await);
             if !kind.has_keys {
                 continue;
             }
@@ -121,9 +117,7 @@ impl DurableLayer {
             if queue.is_spawned {
                 findings.extend(stuck::queue(&store, &queue.name).await);
             }
-            if compares {
-                findings.extend(stuck::differing_limits(&store, &queue.name).await);
-            }
+            findings.extend(stuck::differing_limits(&store, &queue.name).await);
         }
         Ok(findings)
     }

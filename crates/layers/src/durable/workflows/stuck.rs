@@ -176,16 +176,8 @@ async fn cause_of_schedule(store: &Caller, kind: &str, key: &str) -> Option<Caus
                 ),
             })
         }
-        // From version 4 of the store on, the schedule finds that out when it skips a time.
-        Ok(_) | Err(Error::NotFound) => (skipped >= SKIPS_MIN).then(|| Cause {
-            severity: Severity::Fault,
-            problem: format!("has missed the end of its run {open:?}"),
-            advice: format!(
-                "finish the upgrade of the store; until then it starts runs only after {}",
-                command("overlap", &[kind, key, "allow"])
-            ),
-        }),
-        Err(_) => None,
+        // If the schedule has missed the end of its run, it finds that out when it skips a time.
+        Ok(_) | Err(_) => None,
     }
 }
 

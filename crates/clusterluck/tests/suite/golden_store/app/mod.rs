@@ -2,8 +2,8 @@
 //!
 //! It has split twice, and has a queue, schedules, strict runs with nested scopes, and a resumed run.
 //! [`writer`] wrote `golden/0.1.4/app` to `golden/0.1.6/app`, built against the commits d9d7be69, e793f694 and 6b04c2fe.
-//! Built against the last, it also wrote `golden/0.1.6/restored` and `golden/0.1.6/moving`. Those are the folders of version 5 that have
-//! rows in `state.redb`.
+//! The last has also written `golden/0.1.6/restored`, and `golden/0.1.6/moving` from the folder of 0.1.5. Those are the folders of
+//! version 5 that have rows in `state.redb`.
 
 mod program;
 mod writer;
@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use clusterluck::app::prelude::*;
-use clusterluck::sim::{self, SECOND, Simulation, World};
+use clusterluck::durable::MemoryObjects;
+use clusterluck::sim::{self, Nodes, SECOND, Simulation, World};
 use tokio::time::sleep;
 
 use self::program::*;
@@ -73,10 +74,68 @@ fn the_files_of_this_build_open_whole() {
     }
     let restored = folder.with_file_name("restored");
     files::write(&restored, move |world| writer::restore(world, folder.clone()));
-    check(restored.clone(), Source::RestoredFolder);
-    let moving = restored.with_file_name("moving");
-    files::write(&moving, |world| writer::interrupt_move(world, golden("0.1.5/app")));
-    check(moving, Source::MovingFolder);
+    check(restored, Source::RestoredFolder);
+}
+
+/// Version 3 has no record of its archive, so only the archive's own files tie the two together.
+#[test]
+fn a_folder_of_0_1_4_records_only_an_archive_that_it_has_used() {
+    for is_own in [false, true] {
+        in_a_world(move |world| async move {
+            let golden = golden("0.1.4/app");
+            let objects = if is_own { files::archive(&golden)? } else { MemoryObjects::default() };
+            let _nodes = start_archiving(&world, golden, &objects).await?;
+            world.run_for(20 * SECOND).await;
+            let markers = names(&objects).iter().filter(|name| name.starts_with("archive-")).count();
+            assert_eq!((markers, names(&objects).is_empty()), (is_own.into(), !is_own));
+            Ok(())
+        });
+    }
+}
+
+/// Version 4 does not count the leaders of a shard.
+#[test]
+fn a_copy_from_before_the_upgrade_leaves_the_later_history_alone() {
+    in_a_world(|world| async move {
+        let objects = files::archive(&golden("0.1.5/app"))?;
+        let nodes = start_archiving(&world, golden("0.1.5/app"), &objects).await?;
+        world.run_for(20 * SECOND).await;
+        world.lose_disk("n1");
+        let before = names(&objects);
+        world.restart("n1");
+        world.run_for(60 * SECOND).await;
+        let problems = nodes.on("n1", async |node| node.store().status().unwrap().problems).await?;
+        assert!(format!("{problems:?}").contains("put back from a copy"), "{problems:?}");
+        assert_eq!(names(&objects), before);
+        Ok(())
+    });
+}
+
+/// A node with an empty disk gets the golden folder.
+async fn start_archiving(
+    world: &World,
+    golden: PathBuf,
+    objects: &MemoryObjects,
+) -> sim::Result<Nodes<Node>> {
+    let objects = objects.clone();
+    let service = move |builder| {
+        let (golden, app) = (golden.clone(), app(Arc::default()).archive(objects.archive()));
+        async move {
+            if !files::has_store() {
+                files::install_folder(&golden)?;
+            }
+            Ok(app.start(builder).await?)
+        }
+    };
+    world.start(1, service).await
+}
+
+fn in_a_world<F: Future<Output = sim::Result> + 'static>(test: impl Fn(World) -> F + Send + Sync + 'static) {
+    Simulation::new(test).self_check(0).run(0..1);
+}
+
+fn names(objects: &MemoryObjects) -> Vec<String> {
+    objects.with(|objects| objects.keys().cloned().collect())
 }
 
 #[derive(Clone, Copy, PartialEq)]

@@ -1,17 +1,15 @@
 //! Fills an app's store while it splits and is archived.
 
 use std::fs;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use clusterluck::app::prelude::*;
 use clusterluck::durable::{MemoryObjects, Schedule};
 use clusterluck::netkernel::host;
 use clusterluck::sim::{self, SECOND, World};
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::super::files::{self, Files};
@@ -49,55 +47,6 @@ pub(super) async fn restore(world: World, source: PathBuf) -> sim::Result<Files>
     let mut files = nodes.on("n1", async |started| started.1.clone()).await?;
     files.push(requests);
     Ok(files)
-}
-
-/// The folder of version 4 in `source`, when only some of its three shards have moved to sorted files. The others then have older
-/// rows in `state.redb`, and newer ones in sorted files.
-pub(super) async fn interrupt_move(world: World, source: PathBuf) -> sim::Result<Files> {
-    // A merge then lasts through a checkpoint, as that of a large store does.
-    world.set_limit("bytes of a step of a merge", 0);
-    let requests = requests_of(&source)?;
-    let service = move |builder| {
-        let source = source.clone();
-        async move {
-            files::install_folder(&source)?;
-            let node = app(Arc::default()).start(builder).await?;
-            let files = copy_during_move(&node).await;
-            Ok((node, files))
-        }
-    };
-    let nodes = world.start(1, service).await?;
-    let mut files = nodes.on("n1", async |started| started.1.clone()).await?;
-    files.push(requests);
-    Ok(files)
-}
-
-async fn copy_during_move(node: &Node) -> Files {
-    let world = || World::current().unwrap();
-    while sorted_files().is_empty() {
-        sleep(MILLISECOND).await;
-    }
-    let mut visits = JoinSet::new();
-    for (key, from) in guests(2) {
-        let guest = node.get(GUESTS).key(key);
-        visits.spawn(async move { guest.visit(from).await.unwrap() });
-    }
-    visits.join_all().await;
-    // The next write starts a checkpoint.
-    world().set_limit("bytes between checkpoints", 0);
-    node.get(GUESTS).key("last").visit([192, 0, 2, 255].into()).await.unwrap();
-    let is_sorted = |(_, from): (String, IpAddr)| sorted_files().contains(&from.to_string());
-    while !guests(2).all(is_sorted) || world().reached_by(super::ROWS_HAVE_MOVED).is_empty() {
-        sleep(MILLISECOND).await;
-    }
-    files::copy_store()
-}
-
-/// The texts in all sorted files.
-fn sorted_files() -> String {
-    let files = files::copy_store().into_iter().filter(|(name, _)| name.contains(".sorted"));
-    let bytes = files.flat_map(|(_, packed)| miniz_oxide::inflate::decompress_to_vec_zlib(&packed).unwrap());
-    String::from_utf8_lossy(&Vec::from_iter(bytes)).into_owned()
 }
 
 fn requests_of(source: &Path) -> sim::Result<(String, Vec<u8>)> {
@@ -159,5 +108,3 @@ async fn start_runs(node: &Node, agency: &Agency) -> sim::Result {
     assert_eq!(agency.steps(), steps);
     Ok(())
 }
-
-const MILLISECOND: Duration = Duration::from_millis(1);
