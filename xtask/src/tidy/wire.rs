@@ -71,14 +71,22 @@ fn outdated(repo: &Repo) -> Result<Vec<Outdated>> {
         let locked = repo.file(&path).map_or("", |lock| &lock.text);
         let text = shape::print(&messages);
         if text != locked {
-            let misread = compare::breaches(&shape::parse(locked).with_context(|| path.clone())?, &messages);
+            let misread =
+                compare::breaches(&shape::parse(locked).with_context(|| path.clone())?, &messages, RETIRED);
             outdated.push(Outdated { path, text, misread });
         }
     }
     Ok(outdated)
 }
 
-const LACKING: &str = "it lacks what was added: `cargo xtask wire --update`";
+/// Messages that the latest release never sends to a node of its own or a later release. They and their replies may leave the locks.
+/// Their tags and versions are never used again, because an earlier release may still send them.
+const RETIRED: &[&str] = &[
+    // Release 0.1.6 sends these two only after its peer has rejected their successor.
+    "control control leave 1",
+    "keyed ask 1",
+];
+const LACKING: &str = "it lacks what was added or retired: `cargo xtask wire --update`";
 
 #[cfg(test)]
 mod tests {

@@ -2,14 +2,19 @@
 
 use super::shape::{Message, OPTIONAL, Part};
 
-/// How the messages break what the lock says, one line for each that does. New messages break nothing.
-pub(super) fn breaches(locked: &[Message], now: &[Message]) -> Vec<String> {
+/// How the messages break what the lock says, one line for each that does. New messages break nothing, unless their name is `retired`.
+pub(super) fn breaches(locked: &[Message], now: &[Message], retired: &[&str]) -> Vec<String> {
+    let is_retired =
+        |message: &Message| retired.contains(&message.name.strip_suffix(" reply").unwrap_or(&message.name));
     let mut breaches = Vec::new();
-    for before in locked {
+    for Message { name, .. } in now.iter().filter(|message| is_retired(message)) {
+        breaches.push(format!("`{name}` is retired: give the message a new version"));
+    }
+    for before in locked.iter().filter(|message| !is_retired(message)) {
         let name = &before.name;
         let Some(after) = now.iter().find(|message| message.name == *name) else {
             breaches.push(format!(
-                "`{name}` is gone: nodes of an earlier release still send it. If none is left, take it out of the lock by hand"
+                "`{name}` is gone: the latest release may still send it. If it never does, add it to `RETIRED` in xtask/src/tidy/wire.rs"
             ));
             continue;
         };
@@ -50,7 +55,7 @@ mod tests {
     use super::*;
 
     fn check(before: &str, after: &str) -> Vec<String> {
-        breaches(&shape::parse(before).unwrap(), &shape::parse(after).unwrap())
+        breaches(&shape::parse(before).unwrap(), &shape::parse(after).unwrap(), &["x old 1"])
     }
 
     const LOCKED: &str = "x get 1\n  key: string\n  kind: enum\n    One\n    Two\n      : u64\n";
@@ -94,6 +99,15 @@ mod tests {
         let longer = format!("{LOCKED}  more: bool\n");
         assert!(check(LOCKED, &longer)[0].contains("`more: bool` is new"));
         assert!(check(LOCKED, "x get 2\n  key: string\n")[0].starts_with("`x get 1` is gone"));
+    }
+
+    #[test]
+    fn only_a_retired_message_may_go_and_it_never_returns() {
+        let with = |name| format!("{LOCKED}{name}\n  key: string\n{name} reply\n  : u8\n");
+        assert_eq!(check(&with("x old 1"), LOCKED), [""; 0]);
+        assert_eq!(check(&with("x old 10"), LOCKED).len(), 2);
+        assert_eq!(check(LOCKED, &with("x old 2")), [""; 0]);
+        assert!(check(LOCKED, &with("x old 1"))[0].starts_with("`x old 1` is retired"));
     }
 
     #[test]
