@@ -183,7 +183,7 @@ impl Error {
         if let Self::RolledBack { reason } = self { reason.strip_prefix(UNMERGED) } else { None }
     }
 
-    /// Its text is part of the protocol. A sender of 0.1.4 could not decode a new variant, and retries after this one.
+    /// Its text is part of the protocol, and stored answers have it.
     pub(crate) fn withdrawn() -> Self {
         Self::unavailable("the call was withdrawn before it began")
     }
@@ -283,7 +283,7 @@ impl SpawnError {
     }
 }
 
-/// Part of the protocol. A variant of its own could not be decoded by the callers of 0.1.2.
+/// Part of the protocol: callers recognise the error by this text.
 const DISK_FULL: &str = "the disks of the shard are full";
 
 const UNMERGED: &str = "the writer has to merge its value with that of the register ";

@@ -73,9 +73,6 @@ pub fn restore(
     let mut frames = Frames::begin(backup)?;
     let founded = shards::found(data_dir, node, settings, |files| {
         let mut reported = 0;
-        if frames.format > FORMAT {
-            files.upgrade_to(frames.format)?;
-        }
         while !rebuilt.is_complete {
             match frames.next() {
                 Ok(records) => records.into_iter().try_for_each(|record| rebuilt.add(files, record))?,
@@ -106,21 +103,20 @@ pub(crate) struct Frames<R> {
     hasher: blake3::Hasher,
     /// The end of the last frame that was sound.
     offset: u64,
-    format: u32,
     /// The replication factor, if the last frame had it.
     copies: Option<u8>,
 }
 
 impl<R: Read> Frames<R> {
     pub(crate) fn begin(input: R) -> Result<Self, RestoreError> {
-        let mut frames = Self { input, hasher: blake3::Hasher::new(), offset: 0, format: 0, copies: None };
+        let mut frames = Self { input, hasher: blake3::Hasher::new(), offset: 0, copies: None };
         match frames.read(MAGIC.len()) {
             Ok(magic) if magic == MAGIC => {}
             Ok(_) | Err(RestoreError::Damaged { .. }) => return Err(RestoreError::Foreign),
             Err(error) => return Err(error),
         }
         match frames.number()? {
-            format @ FORMAT..=NEWEST_FORMAT => Ok(Self { format, ..frames }),
+            FORMAT..=NEWEST_FORMAT => Ok(frames),
             format => Err(RestoreError::NewerFormat { format }),
         }
     }

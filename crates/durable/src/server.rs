@@ -196,9 +196,7 @@ impl dyn Server + '_ {
         let body =
             contain(|| in_state(None, false, || state.to_body(system)).0)?.map_err(Error::rolled_back)?;
         if values::body::in_body(&body).is_some() {
-            return Err(Error::rolled_back(format_args!(
-                "the state `{tag}` needs field names, and so version 2 of the store"
-            )));
+            return Err(Error::rolled_back(format_args!("the state `{tag}` needs field names")));
         }
         Ok((Tagged { tag: tag.to_owned(), version, body }, handles))
     }

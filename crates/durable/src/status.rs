@@ -20,10 +20,10 @@ pub struct Status {
     pub store: Option<u64>,
     /// The replication factor.
     pub copies: u8,
-    /// The version of the store that this node's files have: 1 is that of release 0.1.2. 0 while this node knows no store.
+    /// The version of the store that this node's files have. 0 while this node knows no store.
     pub version: u32,
-    /// The nodes that run an earlier release, hold the version, or lack the disk space for the next one. They keep the version from
-    /// rising, as do nodes with replicas that are down. Once it has risen they get no replicas.
+    /// The nodes that run an earlier release, or hold the version. They keep the version from rising, as do nodes with replicas that
+    /// are down. Once it has risen they get no replicas.
     pub outdated: Vec<NodeId>,
     /// All shards, in order.
     pub shards: Vec<ShardStatus>,
@@ -59,7 +59,7 @@ pub enum Problem {
         /// member, or restore a backup.
         obstacle: Option<String>,
     },
-    /// The volume will soon be full, or has no room for a merge, a snapshot, or the next version of the store.
+    /// The volume will soon be full, or has no room for a merge or a snapshot.
     DiskLow {
         /// Its free space.
         available_bytes: u64,
@@ -215,6 +215,11 @@ pub enum Problem {
         /// For how long this leader has seen it due.
         waiting: Duration,
     },
+    /// These members run a release before 0.1.6, or hold a version of the store below 5. They count as cut off until they are upgraded.
+    OldMembers {
+        /// The members.
+        nodes: Vec<NodeId>,
+    },
 }
 
 impl Status {
@@ -256,6 +261,7 @@ impl Status {
             shards::Problem::NotFounded { reason } => Some(Problem::NotFounded { reason }),
             shards::Problem::StoreUnknown { node } => Some(Problem::StoreUnknown { node }),
             shards::Problem::OtherStore { nodes } => Some(Problem::OtherStore { nodes }),
+            shards::Problem::OldMembers { nodes } => Some(Problem::OldMembers { nodes }),
             shards::Problem::NoFounder { reason } => Some(Problem::NoFounder { reason }),
             shards::Problem::TwoStores { reason, remedy, rejects_calls } => {
                 Some(Problem::TwoStores { reason, remedy, rejects_calls })
@@ -418,7 +424,7 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// Recognises an item that is set aside. A leader of any release sends it as it is stored.
+    /// Recognises an item that is set aside. A leader sends it as it is stored.
     pub(crate) fn interpret(&mut self) {
         self.reminder.take_if(|name| name.starts_with(SET_ASIDE));
         self.is_set_aside =

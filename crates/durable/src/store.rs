@@ -35,7 +35,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] for another factor, for one above the number of members, and below version 2 of the store.
+    /// [`Error::Invalid`] for another factor, and for one above the number of members.
     /// After [`Error::Unknown`] it may still change.
     pub async fn set_replication_factor(&self, copies: u8) -> Result<(), Error> {
         let within = self.node.system.time_allowed(None);
@@ -50,7 +50,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] without room on a disk, beyond 256 shards, or beside a member of release 0.1.3. The shard goes on serving.
+    /// [`Error::Invalid`] without room on a disk, or beyond 256 shards. The shard goes on serving.
     pub async fn split(&self, shard: u16, depth: u8) -> Result<(), Error> {
         self.host.split(shard, depth, self.node.system.time_allowed(None)).await.map_err(not_split)
     }
@@ -59,7 +59,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] below version 3 of the store. After [`Error::Unavailable`] some shards may have changed.
+    /// [`Error::Unavailable`], after which some shards may have changed.
     pub async fn set_growing(&self, grows: bool) -> Result<(), Error> {
         self.host.set_growing(grows, self.node.system.time_allowed(None)).await.map_err(not_split)
     }

@@ -33,7 +33,7 @@ pub struct DurableCall<R> {
     pub(super) client: Arc<Client>,
     pub(super) message: Result<(Key, Tagged), Error>,
     pub(super) signatures: Signatures,
-    /// What is sent in its place below version 3 of the store.
+    /// The form that an earlier release sent. Its receipt may be stored under the same idempotency key.
     pub(super) older: Option<Box<(Tagged, Signatures)>>,
     /// `None` for a cast.
     pub(super) refusals: Option<fn() -> Refusals>,
@@ -66,9 +66,9 @@ impl<R> DurableCall<R> {
         self
     }
 
-    /// Sends the message of `older` while the store is below version 3, or if that has used the idempotency key.
+    /// If the idempotency key is used, sends the message of `older`, whose receipt an earlier release may have stored.
     #[doc(hidden)]
-    pub fn or_below_version_3(mut self, older: Self) -> Self {
+    pub fn or_older_form(mut self, older: Self) -> Self {
         self.older = older.message.ok().map(|(_, message)| Box::new((message, older.signatures)));
         self
     }

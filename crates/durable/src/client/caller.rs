@@ -154,13 +154,13 @@ impl Caller {
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] if a shard has no leader, or one of release 0.1.2.
+    /// [`Error::Unavailable`] if a shard has no leader.
     pub async fn catalog(&self) -> Result<Catalog, Error> {
         let catalogs = self.0.ask_all(&Operation::Catalog, self.0.deadline(None)).await?;
         Ok(Catalog::of_shards(&Vec::from_iter(catalogs.into_iter().map(|(_, catalog)| catalog))))
     }
 
-    /// Waits until every shard has a leader that accepts calls. A new store also has its newest version then, and so all features.
+    /// Waits until every shard has a leader that accepts calls.
     ///
     /// # Errors
     ///

@@ -56,7 +56,7 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     #[must_use]
     pub fn cursor(&self) -> Option<String> {
         let write = |Positions { shards, positions }: &Positions<_>| {
-            // Release 0.1.3 knows no children.
+            // Until the first split it is the same cursor that release 0.1.3 returned.
             let children =
                 (*shards != ShardMap::founding(shards.store())).then(|| encode(&shards.children()));
             let place = [encode(positions), children.unwrap_or_default()].concat();

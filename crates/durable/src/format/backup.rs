@@ -2,7 +2,7 @@
 //!
 //! A backup is [`MAGIC`], a format number in four bytes, and frames. A frame is its length in four bytes, a list of [`Record`]s in
 //! postcard, and the BLAKE3 hash of all bytes of the backup so far. The last record is `End`. Numbers are little-endian.
-//! Since 0.1.4 the replication factor follows the records of the first frame, where earlier releases ignore it.
+//! The replication factor follows the records of the first frame, except in backups from before 0.1.4.
 //!
 //! Records name keys and no shards, so a backup restores into any number of shards.
 
@@ -17,7 +17,7 @@ use super::rows::turns::{CallTypes, Receipt};
 
 pub(crate) const MAGIC: &[u8] = b"clusterluck durable backup\n";
 
-/// That of release 0.1.2, which is written for a store of version 1. `wire.lock` keeps the records under this number.
+/// The oldest format, which release 0.1.2 wrote. `wire.lock` keeps the records under this number.
 pub(crate) const FORMAT: u32 = 1;
 
 /// A backup's format is the version of its store. Format 2 adds values with field names, and the records after `End`. Formats 3 and 4

@@ -14,7 +14,6 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use netkernel::Responder;
 use netkernel::host::Limit;
 use shards::Broken;
@@ -22,7 +21,6 @@ use shards::rows::{Page, Span};
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::format::rows::{Row, end_of};
 use crate::format::wire::{BackupStep, Reply};
 use crate::leader::{Leader, Release};
 
@@ -98,30 +96,11 @@ pub(crate) fn step(
     responder: Responder,
 ) {
     match step {
-        BackupStep::Read(from, until) if trailer.is_empty() => {
-            leader.spawn(read_for_0_1_2(Arc::clone(leader), id, Span::new(from, until), responder));
-        }
+        // That reader would omit collections and streams.
+        _ if trailer.is_empty() => Reply::Failed(Error::invalid(OLD_READER)).send(responder),
         BackupStep::Read(from, until) => read(leader, id, Span::new(from, until), responder),
         step => take_step(leader, id, &step, responder),
     }
-}
-
-async fn read_for_0_1_2(
-    leader: Arc<Leader>,
-    id: u64,
-    span: Span,
-    responder: Responder,
-) -> Result<(), Broken> {
-    // That reader would omit these rows. It copies values with field names, which only later releases can read.
-    for letter in [Row::Element.prefix(), Row::StreamHead.prefix()] {
-        if leader.first(Bytes::from_static(letter), &end_of(letter)).await?.is_some() {
-            let reason = "release 0.1.2 cannot back up collections and streams: upgrade the program that takes the backup";
-            Reply::Failed(Error::invalid(reason)).send(responder);
-            return Ok(());
-        }
-    }
-    read(&leader, id, span, responder);
-    Ok(())
 }
 
 fn take_step(leader: &Arc<Leader>, id: u64, step: &BackupStep, responder: Responder) {
@@ -149,7 +128,6 @@ fn take_step(leader: &Arc<Leader>, id: u64, step: &BackupStep, responder: Respon
             }
             state.gate.pin(id);
         }
-        // A reader of release 0.1.3 repeats it to renew its snapshots.
         (BackupStep::Resume, Some(backup)) => {
             (backup.is_paused, backup.deadline) = (false, Instant::now() + IDLE_MAX);
             backup.holds = false;
@@ -197,6 +175,8 @@ const INTERRUPTED: &str =
     "the beginning of the backup was interrupted by a change of leader or a long pause; start it again";
 const LOST: &str =
     "the backup was interrupted by restarts of all replicas, a long pause or newer backups; start it again";
+const OLD_READER: &str =
+    "release 0.1.2 cannot back up this store: upgrade that program to release 0.1.6 or later";
 const BACKUPS_MAX: usize = 4;
 /// Well below the default timeout of a call.
 const HOLD_MAX: Duration = Duration::from_secs(2);
@@ -204,3 +184,20 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A reader takes the shards in turn, and renews them all meanwhile.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 const PAGE_ROWS: Limit = Limit::new("rows of a page of a backup", 4_096, 1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::wire::Operation;
+    use crate::leader::testing::with_leader;
+
+    #[test]
+    fn a_reader_of_0_1_2_is_rejected_with_the_way_to_upgrade() {
+        with_leader(async |leader, caller| {
+            let without_trailer = |_| Operation::Backup(1, BackupStep::Pause);
+            let deadline = caller.0.deadline(None).into_std();
+            let sent = caller.0.router.send(leader.term.store.id, 0, &without_trailer, deadline).await;
+            assert_eq!(sent.map_err(|failed| failed.error), Err(Error::invalid(OLD_READER)));
+        });
+    }
+}

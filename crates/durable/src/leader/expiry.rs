@@ -153,7 +153,7 @@ fn judge(leader: &Leader, state: &State, cached: &Cached<'_>, row: &[u8]) -> Res
     }
     if let Some((key, staging)) = &lease {
         let marker = elements(key, *staging);
-        // A leader of 0.1.4 ends a put-back by deleting only the marker.
+        // Release 0.1.4 has ended a put-back by deleting only the marker.
         if cached.bytes(&marker)?.is_some()
             && let Some(Expiring { value: end, .. }) = cached.get(row)?
         {

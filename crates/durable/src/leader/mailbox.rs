@@ -305,7 +305,7 @@ impl Mailboxes {
 }
 
 impl Job {
-    /// The trailer of a call has its callers. Release 0.1.2 sends none.
+    /// The trailer of a call has its callers.
     pub(crate) fn new(call: Call, trailer: &[u8], responder: Responder) -> Self {
         let wire::Trailer { callers, in_slot, mut signatures } = wire::Trailer::parse(trailer);
         Self {

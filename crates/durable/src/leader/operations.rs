@@ -76,7 +76,7 @@ impl Leader {
                 self.spawn(inbox::receive(leader(), (source, generation), messages, responder));
             }
             Operation::Scan { prefix, from, limit, with_states } => {
-                let _broken = queries::scan(self, (&prefix, &from), limit, with_states, responder);
+                queries::scan(self, (&prefix, &from), limit, with_states, responder);
             }
             Operation::Inspect(key) => self.spawn(queries::inspect(leader(), key, responder)),
             Operation::Changes { prefix, cursor } => feed::changes(self, &prefix, cursor, responder),

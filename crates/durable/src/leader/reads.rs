@@ -30,7 +30,7 @@ pub(crate) enum Found {
 pub(crate) type Ready = Option<Found>;
 
 impl Found {
-    /// A page of the rows under a prefix, without that prefix. Earlier releases ignore the trailer.
+    /// A page of the rows under a prefix, without that prefix. The trailer follows it.
     pub(crate) fn page_with(
         state: &State,
         prefix: Bytes,

@@ -58,7 +58,7 @@ impl Splitting for Leaders {
             | Operation::HasReceipt { key, .. }
             | Operation::DescribeImport { key, .. }
             | Operation::Settle { key, .. } => of(key),
-            // So that an earlier release finds the store ready.
+            // The check for readiness reads no key, so a split does not affect it.
             Operation::Scan { prefix, .. } if prefix == crate::client::caller::NO_KIND => Addressee::Number,
             _ => Addressee::AllKeys,
         }

@@ -35,8 +35,7 @@ impl Active {
             return Ok(());
         }
         let trailer = postcard::from_bytes::<(Ask, AskTrailer)>(&item.scheduled.message.body);
-        let AskTrailer { signatures, stores_signatures } =
-            trailer.map(|(_, trailer)| trailer).unwrap_or_default();
+        let signatures = trailer.map(|(_, trailer)| trailer.signatures).unwrap_or_default();
         let server = &mut self.loaded.as_mut().expect("the caller has loaded it").server;
         let staged = self.leader.node.check_type(&self.key, ask.declared.as_deref()).and_then(|()| {
             let stage = || {
@@ -58,10 +57,6 @@ impl Active {
         let mut earlier = poll_fn(|context| Poll::Ready(self.poll_deferred(context))).await;
         let reply = ready_reply(Some(reply), &signatures.reply).await;
         let reply = reply.and_then(|(reply, signature)| match reply.len() {
-            // A leader of 0.1.4 may get the answer. It rejects a signed one, which is right only if it would misread the bare one.
-            0..=REPLY_BYTES_MAX if !stores_signatures && signature.has_layout_of(&signatures.reply) => {
-                Ok(reply)
-            }
             0..=REPLY_BYTES_MAX => Ok(signed::frame(reply, &signature)),
             bytes => Err(Error::TooLarge { bytes, max: REPLY_BYTES_MAX }),
         });

@@ -53,8 +53,7 @@ impl Active {
             let mut writes = Vec::new();
             for (row, value) in page.rows.into_iter().filter(|(row, _)| !is_meaning(row)) {
                 let mut receipt: Expiring<Receipt> = self.leader.term.health.decode(&value)?;
-                if !receipt.value.reply.as_ref().is_ok_and(Bytes::is_empty) && receipt.value.marks().is_none()
-                {
+                if !receipt.value.reply.as_ref().is_ok_and(Bytes::is_empty) {
                     receipt.value.reply = Err(Error::NoReply);
                     writes.push((row, Some(encode(&receipt))));
                 }

@@ -190,7 +190,7 @@ impl RequestId {
         self.row == other.row && self.repeats(other.call, other.arguments)
     }
 
-    /// Whether it is the call with this number or hash. Beside 0.1.4 only the bytes of their messages can be compared.
+    /// Whether it is the call with this number or hash. Without signatures only the bytes of their messages can be compared.
     fn repeats(&self, call: u64, arguments: Option<Arguments>) -> bool {
         match self.arguments.zip(arguments) {
             Some((own, other)) => own.are_same(other, self.call == call),
@@ -205,7 +205,7 @@ impl RequestId {
         self.map_replies(reply, |reply| signed::frame(reply, &signatures.next().unwrap_or_default()))
     }
 
-    /// A reply as it is stored. A caller of any release may repeat an idempotency key, so the signatures are kept apart there.
+    /// A reply as it is stored. A caller without signatures may repeat an idempotency key, so the signatures are kept apart there.
     fn to_stored(&self, reply: Result<Bytes, Error>) -> (Result<Bytes, Error>, Option<CallTypes>) {
         if !self.is_named || !self.is_signed {
             return (reply, None);

@@ -130,15 +130,6 @@ impl Site {
     }
 }
 
-/// A backup without keys, as a store of this version writes it.
-pub(super) fn empty_backup(version: u32) -> Vec<u8> {
-    // One record, which is the end, with the next number 0.
-    let frame = [1, 4, 0];
-    let bytes =
-        [&b"clusterluck durable backup\n"[..], &version.to_le_bytes(), &3_u32.to_le_bytes(), &frame].concat();
-    [&bytes[..], blake3::hash(&bytes).as_bytes()].concat()
-}
-
 pub(super) fn shards(count: u16) -> Settings {
     Settings::default().shards(count)
 }

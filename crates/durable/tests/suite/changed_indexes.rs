@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
 
-use super::builds::{Build, Site, empty_backup, on_build, shards};
+use super::builds::{Build, Site, on_build, shards};
 use super::one_seed::in_a_world;
 use super::shelf::{KIND, build};
 
@@ -69,19 +69,15 @@ async fn await_start(site: &Site, node: &str) -> sim::Result {
 
 #[test]
 fn the_first_query_after_a_deploy_or_rollback_sees_a_change_in_the_last_key() {
-    for version in [3, 4] {
-        in_a_world(move |world| async move {
-            let program = (above(1_500), shards(1).hold_version(true));
-            let site = Site::start(&world, 1, program, Some(empty_backup(version).into())).await?;
-            fill(&site, 1_500).await?;
-            replace(&site, above(1_499)).await?;
-            assert_eq!(top(&site, "large").await?, [1_500]);
-            site.freeze(&format!("{version}-changed-index"), || ()).await;
-            replace(&site, above(1_500)).await?;
-            assert_eq!(top(&site, "large").await?, [0_u32; 0]);
-            Ok(())
-        });
-    }
+    in_a_world(|world| async move {
+        let site = Site::start(&world, 1, (above(1_500), shards(1)), None).await?;
+        fill(&site, 1_500).await?;
+        replace(&site, above(1_499)).await?;
+        assert_eq!(top(&site, "large").await?, [1_500]);
+        replace(&site, above(1_500)).await?;
+        assert_eq!(top(&site, "large").await?, [0_u32; 0]);
+        Ok(())
+    });
 }
 
 #[test]
@@ -260,6 +256,7 @@ fn an_index_outlasts_a_new_version_of_the_state_and_is_incomplete_for_a_build_th
     });
 }
 
+/// The keys 1 to 1,500 were indexed by `above(1_500)`, and then by `above(1_499)`.
 #[test]
 fn an_index_of_an_earlier_version_follows_a_deploy() {
     for name in ["3-changed-index", "4-changed-index"] {

@@ -581,24 +581,6 @@ fn a_feed_of_a_field_that_the_state_lacks_is_reported() {
 }
 
 #[test]
-fn a_feed_waits_for_version_5_of_the_store() {
-    in_a_world(|world| async move {
-        let warehouse = Warehouse::default();
-        let program = (warehouse.build(|feed| feed), shards(2).hold_version(true));
-        let site = Site::start(&world, 1, program, Some(Arc::new(super::builds::empty_backup(4)))).await?;
-        write(&site, "a=1").await;
-        let held = site.with(async |store| store.get(CHANGES).next().await.map(drop)).await;
-        assert!(held.unwrap_err().to_string().contains("version 5"));
-        site.freeze("4-feed", || ()).await;
-        site.prepare(warehouse.build(|feed| feed), |settings| settings.hold_version(false));
-        site.restart().await;
-        world.run_for(5 * SECOND).await;
-        assert_eq!(warehouse.mirror(), "a=1");
-        Ok(())
-    });
-}
-
-#[test]
 fn a_feed_delivers_the_keys_of_a_store_of_version_4() {
     in_a_world(|world| async move {
         let warehouse = Warehouse::default();

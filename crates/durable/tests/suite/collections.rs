@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 use sim::{SECOND, Simulation};
 
 use super::builds::{Site, on_build, shards, through_a_backup};
-use super::one_seed::in_a_world;
 use super::shelf::Step::{self, *};
 use super::shelf::{KIND, Shelf, TakeLog, build, kind};
 
@@ -377,24 +376,6 @@ fn a_collection_cannot_move_to_another_key_or_into_an_element() {
     });
 }
 
-#[test]
-fn collections_wait_for_the_version_of_the_store_and_name_the_member_that_holds_it() {
-    in_a_world(|world| async move {
-        let site = Site::start(&world, 1, (build(kind), shards(1).hold_version(true)), None).await?;
-        site.call("a", [Label(vec![("held".into(), 1)])]).await?;
-        let refusal = site.call("a", [Push(1)]).await.unwrap_err();
-        assert!(matches!(&refusal, Error::Unavailable { reason } if reason.contains("`n1`")), "{refusal}");
-        assert!(
-            site.backup().await.0.starts_with(b"clusterluck durable backup\n\x01"),
-            "0.1.2 can restore it"
-        );
-        site.prepare(build(kind), |settings| settings.hold_version(false));
-        site.restart().await;
-        assert_eq!(site.call("a", [Push(1)]).await?, ["0", "(0, 0..1)"]);
-        Ok(())
-    });
-}
-
 #[tier::slow]
 #[test]
 fn a_full_disk_takes_no_further_entries_and_lets_old_ones_be_dropped() {
@@ -403,6 +384,9 @@ fn a_full_disk_takes_no_further_entries_and_lets_old_ones_be_dropped() {
         site.world.limit_disk("n1", 64 << 20);
         let mut refusal = None;
         while refusal.is_none() {
+            while site.call("b", [PushLarge(1_000_000)]).await.is_ok() {}
+            // A checkpoint may still free a part of the log.
+            site.world.run_for(SECOND).await;
             refusal = site.call("b", [PushLarge(1_000_000)]).await.err();
         }
         assert!(refusal.unwrap().is_disk_full());

@@ -9,7 +9,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
 
-use super::builds::{Build, Site, on_build, shards};
+use super::builds::{Build, Site, on_build};
 use super::frozen::Frozen;
 use super::one_seed::in_a_world;
 use super::shelf::{KIND, build};
@@ -231,13 +231,7 @@ fn an_upgrade_reads_a_flattened_type_that_has_all_fields() {
 
 #[test]
 fn a_state_without_field_names_gets_them_at_its_next_change() {
-    in_a_world(|world| async move {
-        let site =
-            Site::start(&world, 1, (program::<first::Account>(), shards(1).hold_version(true)), None).await?;
-        call(&site, "add", "501").await?;
-        site.freeze("1-state-without-names", || ()).await;
-        Ok(())
-    });
+    // A store of version 1 has added 501 to the account.
     in_a_world(|world| async move {
         let site =
             Frozen::<()>::read("1-state-without-names").restore(&world, program::<first::Account>()).await?;

@@ -12,8 +12,7 @@ use sim::SECOND;
 use self::signed::AccountMethods as _;
 use self::text::AccountMethods as _;
 use self::unsigned::AccountMethods as _;
-use super::builds::{Build, Site, empty_backup, on_build, shards, through_a_backup};
-use super::one_seed::in_a_world;
+use super::builds::{Build, on_build, through_a_backup};
 
 /// A build with this type of amounts, this order of two arguments, and these variants.
 macro_rules! program {
@@ -128,18 +127,6 @@ program!(text, String, (from, to), [Free]);
 
 const ACCOUNTS: &[&str] = &["accounts"];
 
-/// Runs a test on nodes of the build `unsigned`, at the version of 0.1.4 and at the newest.
-fn at_both_versions<F>(test: impl Fn(Site) -> F + Copy + Send + Sync + 'static)
-where
-    F: Future<Output = sim::Result> + Send + 'static,
-{
-    in_a_world(move |world| async move {
-        let program = (unsigned::build(ACCOUNTS), shards(2).hold_version(true));
-        test(Site::start(&world, 1, program, Some(empty_backup(3).into())).await?).await
-    });
-    on_build(3, unsigned::build(ACCOUNTS), test);
-}
-
 #[track_caller]
 fn assert_fails<T: Debug>(result: Result<T, Error>, executed: Executed, words: [&str; 2]) {
     let error = result.unwrap_err();
@@ -149,7 +136,7 @@ fn assert_fails<T: Debug>(result: Result<T, Error>, executed: Executed, words: [
 
 #[test]
 fn calls_casts_and_replies_of_another_build_keep_their_values() {
-    at_both_versions(async |site| {
+    on_build(3, unsigned::build(ACCOUNTS), async |site| {
         site.with(async |store| {
             let ada = signed::key(&store, "ada");
             assert_eq!(ada.deposit(450).await?, 450);
@@ -167,7 +154,7 @@ fn calls_casts_and_replies_of_another_build_keep_their_values() {
 
 #[test]
 fn a_call_that_does_not_fit_is_rejected_with_both_signatures_and_changes_nothing() {
-    at_both_versions(async |site| {
+    on_build(3, unsigned::build(ACCOUNTS), async |site| {
         site.with(async |store| {
             let ada = text::key(&store, "ada");
             assert_fails(signed::key(&store, "ada").deposit(-1).await, Executed::No, ["i64", "u32"]);
@@ -185,7 +172,7 @@ fn a_call_that_does_not_fit_is_rejected_with_both_signatures_and_changes_nothing
 
 #[test]
 fn a_transaction_of_another_build_keeps_its_values_in_all_shards() {
-    at_both_versions(async |site| {
+    on_build(3, unsigned::build(ACCOUNTS), async |site| {
         site.with(async |store| {
             let keys = ["a", "b", "c", "d", "e", "f"].map(|name| signed::key(&store, name));
             assert_eq!(store.atomically(keys.each_ref().map(|key| key.deposit(450))).await??, [450; 6]);
@@ -234,7 +221,7 @@ async fn repeat_idempotency_keys(store: Store) -> sim::Result {
 
 #[test]
 fn an_idempotency_key_compares_values_and_replays_its_reply_after_a_deploy() {
-    at_both_versions(async |site| {
+    on_build(3, unsigned::build(ACCOUNTS), async |site| {
         site.with(use_idempotency_keys).await?;
         site.switch_to(signed::build(ACCOUNTS)).await;
         site.with(repeat_idempotency_keys).await

@@ -449,17 +449,3 @@ fn a_key_whose_decision_may_be_lost_stays_prepared_until_an_operator_resolves_it
         Ok(())
     });
 }
-
-#[test]
-fn transactions_wait_for_the_version_of_the_store() {
-    in_a_world(|world| async move {
-        let site = Site::start(&world, 1, (wallets(), shards(2).hold_version(true)), None).await?;
-        let refusal =
-            site.with(async |store| store.atomically(apart(&store).await.map(|key| key.show())).await).await;
-        assert!(
-            matches!(&refusal, Err(Error::Unavailable { reason }) if reason.contains("`n1`")),
-            "{refusal:?}"
-        );
-        Ok(())
-    });
-}

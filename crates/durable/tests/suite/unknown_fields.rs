@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 use sim::SECOND;
 use tokio::time::sleep;
 
-use super::builds::{Build, Site, empty_backup, on_build, shards};
-use super::one_seed::in_a_world;
+use super::builds::{Build, on_build};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Wire)]
 #[wire(tag = "plan")]
@@ -512,28 +511,5 @@ fn a_random_default_of_a_register_stays_once_it_is_read() {
         let (_, scanned) = plans.scan("b").next().await?.unwrap();
         assert_eq!(scanned, plans.get("b").await?);
         Ok(())
-    });
-}
-
-#[tier::slow]
-#[test]
-fn below_version_4_a_register_is_written_as_0_1_4_reads_it() {
-    in_a_world(|world| async move {
-        let held = (program::<Office>(), shards(1).hold_version(true));
-        let site = Site::start(&world, 1, held, Some(empty_backup(3).into())).await?;
-        let test = |store: Store| async move {
-            for way in 0..3_u64 {
-                set(&store, new(9_u64)).await?;
-                match way {
-                    0 => set(&store, Old { value: way }).await.map(drop)?,
-                    1 => store.atomically(set(&store, Old { value: way })).await.map(drop)?,
-                    _ => store.kind::<Office>("offices").key("a").set_plan(way).await?,
-                }
-                sleep(SECOND).await;
-                assert_eq!(New { value: way, limit: None }, get(&store).await);
-            }
-            Ok::<_, Error>(())
-        };
-        Ok(site.with(test).await?)
     });
 }

@@ -10,7 +10,7 @@ use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
 
-use super::builds::{Build, Site, on_build, shards};
+use super::builds::{Build, Site, on_build};
 use super::one_seed::in_a_world;
 
 #[derive(Default, Serialize, Deserialize, Wire)]
@@ -60,19 +60,10 @@ async fn balances(site: &Site) -> [Decimal; 2] {
 }
 
 #[test]
-fn a_message_with_a_decimal_is_refused_below_version_3_and_arrives_from_then_on() {
-    in_a_world(|world| async move {
-        let site = Site::start(&world, 1, (program::<Account>(), shards(2).hold_version(true)), None).await?;
-        let pay = || {
-            site.with(async |store| key::<Account>(&store, "ada").pay(key(&store, "bob"), Decimal::TEN).await)
-        };
-        let cast = site.with(async |store| key::<Account>(&store, "bob").credit(Decimal::TEN).await).await;
-        for refused in [pay().await.unwrap_err(), cast.unwrap_err()] {
-            assert!(refused.to_string().contains("version"), "{refused}");
-        }
-        site.prepare(program::<Account>(), |settings| settings.hold_version(false));
-        site.restart().await;
-        pay().await?;
+fn a_message_with_a_decimal_arrives() {
+    on_build(1, program::<Account>(), |site| async move {
+        site.with(async |store| key::<Account>(&store, "ada").pay(key(&store, "bob"), Decimal::TEN).await)
+            .await?;
         assert_eq!(balances(&site).await, [-Decimal::TEN, Decimal::TEN]);
         Ok(())
     });
@@ -233,9 +224,10 @@ fn a_random_default_that_a_caller_has_seen_stays_and_an_alias_works_in_a_tagged_
 }
 
 #[test]
-fn a_register_takes_a_new_field_and_keeps_its_idempotency_key_when_the_version_rises() {
+fn a_register_takes_a_new_field_unless_it_was_stored_without_names() {
     in_a_world(|world| async move {
-        let site = Site::start(&world, 1, (program::<Account>(), shards(1).hold_version(true)), None).await?;
+        let site =
+            super::frozen::Frozen::<String>::read("1-register").restore(&world, program::<Account>()).await?;
         let device = || old::Device { owner: Some("ada".to_owned()) };
         let set = |key: &'static str| {
             site.with(async move |store| {
@@ -245,11 +237,6 @@ fn a_register_takes_a_new_field_and_keeps_its_idempotency_key_when_the_version_r
         let read = |key: &'static str| {
             site.with(async move |store| store.registers::<Device>("devices").get(key).await)
         };
-        let version = set("early").await?;
-        site.freeze("1-register", || format!("{version:?}")).await;
-        site.prepare(program::<Account>(), |settings| settings.hold_version(false));
-        site.restart().await;
-        assert_eq!(set("early").await?, version);
         assert!(matches!(read("early").await, Err(Error::UnreadableState { .. })), "it has no names");
 
         set("late").await?;

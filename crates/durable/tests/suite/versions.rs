@@ -1,14 +1,10 @@
 //! The store's version, and changes of its replication factor. `cargo xtask deep upgrade` has nodes of the release before.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
-use durable::{Archive, ArchiveError, Error, ShardStatus, Store};
-use shards::MemoryObjects;
-use sim::{SECOND, Simulation};
+use durable::{Error, ShardStatus};
+use sim::{SECOND, Simulation, World};
 
-use super::builds::{self, empty_backup, shards};
-use super::node;
 use super::notebook::Step::Write;
 use super::notebook::{App, Site, on_nodes};
 use super::one_seed::in_a_world;
@@ -27,62 +23,68 @@ async fn has_voters(site: &Site, node: &str, copies: u8) -> bool {
     status.copies == copies && status.shards.iter().all(is_settled)
 }
 
-#[test]
-fn the_version_waits_for_a_node_that_has_no_room_to_move_its_rows() {
-    in_a_world(|world| async move {
-        let holds = Arc::new(AtomicBool::new(true));
-        let shared = Arc::clone(&holds);
-        let service = move |builder| {
-            let holds = shared.load(Ordering::Relaxed);
-            App::start_with(builder, move |all| all.shards(1).hold_version(holds), |kind| kind)
-        };
-        let site = Site::of(&world, world.start(1, service).await?).await?;
-        let write_all = async || -> sim::Result {
-            for number in 0..40 {
-                let set = move |app: Arc<App>| async move {
-                    app.store.registers("files").set(&number.to_string(), "x".repeat(250_000)).await.map(drop)
-                };
-                site.on("n1", set).await??;
-                world.run_for(SECOND / 2).await;
-            }
-            Ok(())
-        };
-        world.limit_disk("n1", 22 << 20);
-        write_all().await?;
-        holds.store(false, Ordering::Relaxed);
-        world.kill("n1");
-        world.restart("n1");
-        world.run_for(10 * SECOND).await;
-        write_all().await?;
-        let status = site.status("n1").await;
-        assert_eq!((status.version, status.outdated.len()), (4, 1), "{status:?}");
-        assert!(matches!(status.problems[..], [durable::Problem::DiskLow { .. }]), "{status:?}");
-
-        world.limit_disk("n1", 64 << 20);
-        world.run_for(10 * SECOND).await;
-        let status = site.status("n1").await;
-        assert_eq!((status.version, status.problems), (durable::STORE_VERSION, vec![]));
-        Ok(())
-    });
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Release {
+    #[default]
+    Current,
+    /// It knows one more version of the store.
+    Next,
+    NextWithHold,
 }
+
+/// Three nodes, which begin with the current release.
+struct Upgrade {
+    site: Site,
+    /// Of the next start of a node.
+    release: Arc<Mutex<Release>>,
+}
+
+impl Upgrade {
+    async fn start(world: &World) -> sim::Result<Self> {
+        let release = Arc::<Mutex<Release>>::default();
+        let shared = Arc::clone(&release);
+        let service = move |builder| {
+            let release = *shared.lock().unwrap();
+            let newest = if release == Release::Current { CURRENT } else { NEXT };
+            let holds = release == Release::NextWithHold;
+            App::start_with(
+                builder,
+                move |all| all.pretend_versions(CURRENT..=newest).hold_version(holds),
+                |kind| kind,
+            )
+        };
+        Ok(Self { site: Site::of(world, world.start(3, service).await?).await?, release })
+    }
+
+    /// Restarts the nodes one by one.
+    async fn deploy(&self, release: Release, nodes: &[&str]) {
+        *self.release.lock().unwrap() = release;
+        for node in nodes {
+            self.site.world.kill(node);
+            self.site.world.restart(node);
+            self.site.world.run_for(3 * SECOND).await;
+        }
+    }
+
+    async fn assert_version(&self, version: u32) {
+        for node in ALL {
+            let status = self.site.status(node).await;
+            assert_eq!(status.version, version, "{status:?}");
+        }
+    }
+}
+
+const CURRENT: u32 = durable::STORE_VERSION;
+const NEXT: u32 = CURRENT + 1;
+const ALL: [&str; 3] = ["n1", "n2", "n3"];
 
 #[test]
 fn the_version_rises_only_when_every_node_with_a_replica_is_up_and_allows_it() {
     in_a_world(|world| async move {
-        let holds = Arc::new(AtomicBool::new(true));
-        let shared = Arc::clone(&holds);
-        let service = move |builder| {
-            let holds = shared.load(Ordering::Relaxed);
-            App::start_with(builder, move |all| all.hold_version(holds), |kind| kind)
-        };
-        let site = Site::of(&world, world.start(3, service).await?).await?;
+        let upgrade = Upgrade::start(&world).await?;
+        let site = &upgrade.site;
         site.call("n1", "ada", [Write("before".into())]).await?;
-        holds.store(false, Ordering::Relaxed);
-        for node in ["n1", "n2"] {
-            world.kill(node);
-            world.restart(node);
-            world.run_for(3 * SECOND).await;
-        }
+        upgrade.deploy(Release::Next, &["n1", "n2"]).await;
         for is_down in [false, true] {
             if is_down {
                 world.kill("n3");
@@ -90,28 +92,43 @@ fn the_version_rises_only_when_every_node_with_a_replica_is_up_and_allows_it() {
             }
             let status = site.status("n1").await;
             assert!(
-                status.version == 1 && status.outdated.iter().map(ToString::to_string).eq(["n3"]),
+                status.version == CURRENT && status.outdated.iter().map(ToString::to_string).eq(["n3"]),
                 "{status:?}"
-            );
-            let refusal = set_factor(&site, "n2", 1).await.unwrap_err();
-            assert!(
-                matches!(&refusal, Error::Invalid { reason } if reason.contains("waits for `n3`")),
-                "{refusal}"
             );
         }
         world.restart("n3");
         world.run_for(3 * SECOND).await;
 
         // Holding a version that has risen changes nothing.
-        holds.store(true, Ordering::Relaxed);
+        *upgrade.release.lock().unwrap() = Release::NextWithHold;
         world.members().iter().for_each(|node| world.crash(node));
         world.members().iter().for_each(|node| world.restart(node));
         world.run_for(4 * SECOND).await;
-        for node in world.members() {
-            let status = site.status(&node).await;
-            assert!(status.version == durable::STORE_VERSION && status.outdated.is_empty(), "{status:?}");
+        for node in ALL {
+            let status = site.status(node).await;
+            assert!(status.version == NEXT && status.outdated.is_empty(), "{status:?}");
         }
         assert_eq!(site.lines("n3", "ada").await, ["before"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_store_whose_version_is_held_can_be_rolled_back() {
+    in_a_world(|world| async move {
+        let upgrade = Upgrade::start(&world).await?;
+        let site = &upgrade.site;
+        upgrade.deploy(Release::NextWithHold, &ALL).await;
+        site.call("n1", "ada", [Write("held".into())]).await?;
+        upgrade.assert_version(CURRENT).await;
+
+        upgrade.deploy(Release::Current, &ALL).await;
+        site.call("n1", "ada", [Write("rolled back".into())]).await?;
+        upgrade.assert_version(CURRENT).await;
+
+        upgrade.deploy(Release::Next, &ALL).await;
+        upgrade.assert_version(NEXT).await;
+        assert_eq!(site.lines("n3", "ada").await, ["held", "rolled back"]);
         Ok(())
     });
 }
@@ -185,52 +202,4 @@ fn shards_that_grow_to_their_replication_factor_delete_none_of_their_new_replica
     });
     let report = simulation.self_check(0).try_run(0..2).unwrap_err().to_string();
     assert!(report.contains(&format!("`{DELETED}` held in none of 2 seeds")), "{report}");
-}
-
-#[test]
-fn a_store_that_is_held_at_version_3_splits() {
-    in_a_world(|world| async move {
-        let held = shards(2).hold_version(true);
-        let site = builds::Site::start(&world, 1, (Arc::new(|_| Ok(())), held), Some(empty_backup(3).into()))
-            .await?;
-        world.run_for(30 * SECOND).await;
-        Ok(site.with(async |store| store.split(0, 0).await).await?)
-    });
-}
-
-#[test]
-fn a_store_that_is_restored_from_an_archive_keeps_its_version() {
-    /// Its first start founds a store with an archive, and its second restores that.
-    async fn start(
-        builder: node::Builder,
-        version: u32,
-        archive: Archive,
-    ) -> sim::Result<(Store, node::Cluster)> {
-        let member = node::start(builder).await?;
-        let id = member.caller().system().node().clone();
-        let mut held = shards(2).hold_version(true);
-        match archive.history().await {
-            Err(ArchiveError::Empty { .. }) => {
-                durable::restore(&empty_backup(version)[..], "/data".as_ref(), &id, &held, drop)?;
-                held = held.archive(archive);
-            }
-            history => _ = history?.restore(None, ("/data".as_ref(), &id), &held, drop).await?,
-        }
-        Ok((member.open(held).await?, member))
-    }
-    for version in [3, durable::STORE_VERSION] {
-        in_a_world(move |world| async move {
-            let objects = MemoryObjects::default();
-            let archive = objects.archive();
-            let nodes = world.start(1, move |builder| start(builder, version, objects.archive())).await?;
-            world.run_for(30 * SECOND).await;
-            archive.history().await?;
-            world.kill("n1");
-            world.lose_disk("n1");
-            world.restart("n1");
-            world.run_for(5 * SECOND).await;
-            assert_eq!(nodes.on("n1", async |node| node.0.status()).await?.unwrap().version, version);
-            Ok(())
-        });
-    }
 }

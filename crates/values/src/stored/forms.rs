@@ -1,4 +1,4 @@
-//! Chooses the form of a stored value. Tools show the readable one, and serde reads all types in it. It needs version 3 of the store.
+//! Chooses the form of a stored value. Tools show the readable one, and serde reads all types in it.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -14,7 +14,7 @@ use crate::erased::{AnyPair, Encodable, Pair, never_differs};
 pub type Rewrite<'a> = dyn Fn(&[u8], Form) -> Result<(Bytes, Ignored), String> + 'a;
 type RewriteFn = fn(&[u8], Form) -> Result<(Bytes, Ignored), String>;
 
-/// Encodes a value, and checks that it reads back. `newest` is the form that the store allows. Call it in the scope of a system.
+/// Encodes a value, and checks that it reads back. `newest` is the form to prefer. Call it in the scope of a system.
 ///
 /// # Errors
 ///
@@ -182,8 +182,8 @@ enum Reads {
     Changed(Bytes),
 }
 
-const NEEDS_READABLE: &str = "it reads back only in the readable form, which needs version 3 of the store \
-    and no field that another build has stored in the compact form";
+const NEEDS_READABLE: &str =
+    "it reads back only in the readable form, and another build has stored a field in the compact form";
 /// The limit of a workflow's values.
 const READABLE_BYTES_MAX: usize = 256 << 10;
 

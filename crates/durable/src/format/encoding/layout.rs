@@ -1,4 +1,4 @@
-//! What a stored value has in place of field names, so that another type never misreads it. It needs version 4 of the store.
+//! What a stored value has in place of field names, so that another type never misreads it.
 
 use genserver::signature::Signature;
 use genserver::{System, Tagged, Wire};

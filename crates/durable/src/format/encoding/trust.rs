@@ -4,7 +4,6 @@
 //! only as bytes. That layer's tests lower [`UNREAD_BYTES_MAX`], and then each value is [audited](Trust::audit).
 
 use netkernel::host::Limit;
-use values::cbor::Form;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Trust {
@@ -13,14 +12,14 @@ pub(crate) enum Trust {
 }
 
 impl Trust {
-    /// Whether a value of this size is stored as it was encoded. `newest` is the form that the store allows.
-    pub(crate) fn covers(self, newest: Form, bytes: usize) -> bool {
-        self == Self::Tested && newest == Form::Readable && bytes <= UNREAD_BYTES_MAX.get()
+    /// Whether a value of this size is stored as it was encoded.
+    pub(crate) fn covers(self, bytes: usize) -> bool {
+        self == Self::Tested && bytes <= UNREAD_BYTES_MAX.get()
     }
 
     /// Follows a read-back. In a debug build it asserts that skipping it would have given the same result.
-    pub(crate) fn audit(self, newest: Form, bytes: usize, is_same: impl FnOnce() -> bool) {
-        if self == Self::Tested && newest == Form::Readable && bytes <= SMALL_BYTES {
+    pub(crate) fn audit(self, bytes: usize, is_same: impl FnOnce() -> bool) {
+        if self == Self::Tested && bytes <= SMALL_BYTES {
             debug_assert!(is_same(), "a trusted type does not read back");
         }
     }

@@ -94,7 +94,7 @@ pub(crate) fn elements(key: &Key, id: u64) -> Bytes {
     of_key(Row::Element, key, &[&id.to_be_bytes()])
 }
 
-/// The row that limits how long the rows after a marker stay staged. A leader of 0.1.4 lets only this row expire.
+/// The row that limits how long the rows after a marker stay staged.
 pub(crate) fn lease(key: &Key, staging: u64) -> Bytes {
     ordered::joined(&elements(key, staging), LEASE)
 }

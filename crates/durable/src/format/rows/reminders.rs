@@ -10,7 +10,7 @@
 //! | `T` shard time, key of an `M` row | a [`Fallback`]: the index of items that a wrong clock has scheduled |
 //! | `W` key | a [`Mark`]: a leader is running items that an earlier leader may have begun |
 //!
-//! Release 0.1.2 ignores `N`, `T`, `W` and the values of both indexes, and a backup omits them. Losing them loses no item.
+//! A backup omits `N`, `T`, `W` and the values of both indexes. Losing them loses no item.
 
 use bytes::Bytes;
 use genserver::Tagged;

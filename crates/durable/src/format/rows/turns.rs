@@ -22,19 +22,6 @@ pub(crate) struct Receipt {
     pub(crate) reply: Result<Bytes, Error>,
 }
 
-impl Receipt {
-    /// That of some rows of an import, by their marks. It has none of their data.
-    pub(crate) fn of_marks(marks: &[u64]) -> Self {
-        Self { call: 0, reply: Ok(marks.iter().flat_map(|mark| mark.to_le_bytes()).collect()) }
-    }
-
-    /// Reverses [`of_marks`](Self::of_marks). `None` for the receipt of a call.
-    pub(crate) fn marks(&self) -> Option<Vec<u64>> {
-        let (marks, _) = self.reply.as_ref().ok().filter(|_| self.call == 0)?.as_chunks();
-        Some(marks.iter().copied().map(u64::from_le_bytes).collect())
-    }
-}
-
 /// A [`Receipt`] with what follows it in its row.
 #[derive(Debug, Deserialize)]
 pub(crate) struct StoredReceipt {
@@ -49,7 +36,7 @@ fn trailer<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> R
     Ok(T::deserialize(deserializer).ok())
 }
 
-/// What a build with other types needs to repeat a call under its idempotency key. Earlier releases ignore it.
+/// What a build with other types needs to repeat a call under its idempotency key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct CallTypes {
     pub(crate) arguments: Arguments,
@@ -65,7 +52,7 @@ pub(crate) struct Arguments {
     pub(crate) values: Option<u64>,
 }
 
-/// Which call has left a receipt, in a kind whose idempotency keys end with their key. Earlier releases ignore it, and a backup omits it.
+/// Which call has left a receipt, in a kind whose idempotency keys end with their key. A backup omits it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum Origin {
     /// It is stored only before [`CallTypes`].

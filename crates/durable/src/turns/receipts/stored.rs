@@ -10,7 +10,7 @@ fn call(identity: Identity, body: Bytes) -> Call {
     Call { key: Key::new("a", "b").unwrap(), message, is_cast: false, identity }
 }
 
-/// As a caller of 0.1.4 sends it.
+/// As release 0.1.4 has stored its receipt.
 fn unsigned(call: &Call) -> RequestId {
     RequestId::of(call, &Signatures::default())
 }
@@ -90,7 +90,7 @@ fn an_idempotency_key_rejects_another_message() {
 }
 
 #[test]
-fn callers_and_leaders_of_0_1_4_share_receipts_with_this_release() {
+fn calls_with_and_without_signatures_share_their_receipts() {
     with_leader(async |leader, _| {
         let (body, signature) = leader.node.system.encode_call_signed(&90_u64).unwrap();
         let call = call(Identity::Named("once".to_owned()), body.clone());
@@ -107,8 +107,8 @@ fn callers_and_leaders_of_0_1_4_share_receipts_with_this_release() {
         store(leader, &new, Ok(signed.clone())).await;
         assert_eq!(replay(&new).await, Some(Ok(signed)));
         assert_eq!(replay(&old).await, Some(Ok(body.clone())));
-        let at_old_leader = postcard::from_bytes::<Expiring<Receipt>>(&row().await).unwrap().value;
-        assert_eq!((at_old_leader.call, at_old_leader.reply), (old.call, Ok(body)));
+        let bare = postcard::from_bytes::<Expiring<Receipt>>(&row().await).unwrap().value;
+        assert_eq!((bare.call, bare.reply), (old.call, Ok(body)));
     });
 }
 
