@@ -106,7 +106,7 @@ impl Registration {
 impl Run<(), ()> {
     /// Changes the run if it matches, unless this command has changed it before.
     ///
-    /// The id is also the call's idempotency key, which a store below version 4 and a leader of release 0.1.4 keep for a day.
+    /// The id is also the call's idempotency key, whose receipt is kept for a day.
     pub(super) async fn apply_once(
         &self,
         filter: &Filter,
@@ -115,43 +115,15 @@ impl Run<(), ()> {
     ) -> Result<Applied, Error> {
         let apply = Apply { filter: filter.clone(), action: action.clone(), command, nonce: host::random() };
         let call = self.address().call(apply).idempotency_key(command.idempotency_key());
-        let applied = match call.timeout(PATIENCE).await {
-            Err(durable::Error::Invalid { .. }) => self.apply_on_0_1_4(filter, action, command).await,
-            answer => answer.unwrap_or_else(|error| Err(error.into())),
-        };
-        match applied {
-            Err(Error::Store(durable::Error::IdempotencyKeyReused)) => Ok(Applied::AlreadyChanged),
-            applied => applied,
+        match call.timeout(PATIENCE).await {
+            Err(durable::Error::IdempotencyKeyReused) => Ok(Applied::AlreadyChanged),
+            applied => applied?,
         }
     }
 
-    /// That release would also use up the idempotency key for a refusal or a dry run.
-    async fn apply_on_0_1_4(
-        &self,
-        filter: &Filter,
-        action: &Action,
-        command: CommandId,
-    ) -> Result<Applied, Error> {
-        if let Action::Resume(choices) = action {
-            let planned = self.apply(filter, &Action::Resume(choices.clone().dry_run()), None).await?;
-            if choices.is_dry_run || planned != Applied::Changed {
-                return Ok(planned);
-            }
-        }
-        self.apply(filter, action, Some(command)).await
-    }
-
-    /// Changes the run if it matches.
-    pub(super) async fn apply(
-        &self,
-        filter: &Filter,
-        action: &Action,
-        command: Option<CommandId>,
-    ) -> Result<Applied, Error> {
-        let mut call = self.address().call(IfMatching { filter: filter.clone(), action: action.clone() });
-        if let Some(command) = command {
-            call = call.idempotency_key(command.idempotency_key());
-        }
+    /// Changes the run if it matches. It records no id, so it is only for a deletion.
+    pub(super) async fn apply(&self, filter: &Filter, action: &Action) -> Result<Applied, Error> {
+        let call = self.address().call(IfMatching { filter: filter.clone(), action: action.clone() });
         Ok(if call.timeout(PATIENCE).await?? == Some(true) { Applied::Changed } else { Applied::Unchanged })
     }
 }

@@ -31,7 +31,7 @@ impl<I, O> Run<I, O> {
     ///
     /// An effect may then be repeated, or stay uncompensated. It accepts only that reason, so the run may pause again for another.
     /// The journal records it, except that a lost call simply counts as not made. A [resume](Self::resume) accepts nothing.
-    /// The result is `false` unless the run is [acceptable](crate::Summary::is_acceptable), which needs version 3 of the store.
+    /// The result is `false` unless the run is [acceptable](crate::Summary::is_acceptable).
     pub fn accept(&self) -> Command<bool> {
         self.control(Control::Accept)
     }
@@ -54,7 +54,7 @@ impl<I, O> Run<I, O> {
     pub fn resume_with(&self, choices: Resume) -> Command<Resumed> {
         let detailed =
             self.address().call(ResumeInDetail { choices: choices.clone(), is_from_parent: false });
-        Command::of(self.address().call(choices)).preferring(detailed, Resumed::from_payload)
+        Command::named(detailed, Resumed::from_payload, self.address().call(choices))
     }
 
     /// Has a run that has ended repeat an operation and all later ones, as [`Resume::from`] describes.

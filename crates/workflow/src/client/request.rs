@@ -1,4 +1,4 @@
-//! How a request reaches a run, whose leader may have an earlier release and whose start may still be on its way.
+//! How a request reaches a run, whose start may still be on its way, and which may have a receipt for an older form of it.
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(super) fn after_start<T: 'static>(
 /// Those of the messages that create a run.
 pub(super) const START_TAGS: &[&str] = &[Start::TAG, Launch::TAG];
 
-/// A caller's value, for a store whose version is not known yet.
+/// A caller's value, and the forms under which earlier releases have stored its receipts.
 pub(crate) struct Forms {
     pub(super) newest: Payload,
     /// If it is another.
@@ -44,8 +44,8 @@ impl Forms {
         M: Request<Reply = Result<T, Error>> + Wire,
         T: Serialize + DeserializeOwned,
     {
-        let unmarked = self.unmarked.clone().map(|value| run.call(message(value)));
-        Command { unmarked, ..Command::of(self.call(run, message)) }
+        let older = self.unmarked.clone().map(|value| run.call(message(value)));
+        Command { older, ..Command::of(self.call(run, message)) }
     }
 
     pub(super) fn call<M>(
@@ -59,7 +59,7 @@ impl Forms {
     {
         let call = run.call(message(self.newest.clone()));
         match &self.compact {
-            Some(compact) => call.or_below_version_3(run.call(message(compact.clone()))),
+            Some(compact) => call.or_older_form(run.call(message(compact.clone()))),
             None => call,
         }
     }
@@ -69,35 +69,38 @@ impl Forms {
 #[derive(Debug)]
 #[must_use = "nothing is sent unless it is awaited"]
 pub struct Command<T> {
-    call: Result<DurableCall<Result<T, Error>>, Error>,
-    /// It is sent in place of `call`, unless the leader's release lacks it.
-    newer: Option<Newer<T>>,
-    /// As release 0.1.4 would have sent `call`. Its receipt may be under the same idempotency key.
-    unmarked: Option<DurableCall<Result<T, Error>>>,
+    call: Result<Call<T>, Error>,
+    /// As release 0.1.4 sent `call`. Its receipt may be stored under the same idempotency key.
+    older: Option<DurableCall<Result<T, Error>>>,
     /// It waits for the run's start first, if `call` would succeed without a run.
     lookup: Option<Box<DurableCall<Result<Payload, Error>>>>,
 }
 
-/// A call, and how its reply is read.
-type Newer<T> = (DurableCall<Result<Payload, Error>>, Read<T>);
+#[derive(Debug)]
+enum Call<T> {
+    Plain(DurableCall<Result<T, Error>>),
+    /// Its reply has field names, and the function reads it.
+    Named(DurableCall<Result<Payload, Error>>, Read<T>),
+}
+
 type Read<T> = fn(&Payload) -> Result<T, Error>;
 
 impl<T> Command<T> {
     pub(crate) fn of(call: DurableCall<Result<T, Error>>) -> Self {
-        Self::checked(Ok(call))
+        Self { call: Ok(Call::Plain(call)), older: None, lookup: None }
     }
 
-    fn checked(call: Result<DurableCall<Result<T, Error>>, Error>) -> Self {
-        Self { call, newer: None, unmarked: None, lookup: None }
+    /// For a reply with field names. `older` only asks for a stored receipt.
+    pub(super) fn named(
+        call: DurableCall<Result<Payload, Error>>,
+        read: Read<T>,
+        older: DurableCall<Result<T, Error>>,
+    ) -> Self {
+        Self { call: Ok(Call::Named(call, read)), older: Some(older), lookup: None }
     }
 
     pub(super) fn failed(error: Error) -> Self {
-        Self::checked(Err(error))
-    }
-
-    /// Sends `call` in its place, unless the leader's release lacks that.
-    pub(super) fn preferring(self, call: DurableCall<Result<Payload, Error>>, read: Read<T>) -> Self {
-        Self { newer: Some((call, read)), ..self }
+        Self { call: Err(error), older: None, lookup: None }
     }
 
     /// Waits first for a start that is on its way to the run.
@@ -107,10 +110,13 @@ impl<T> Command<T> {
 
     /// As [`DurableCall::timeout`].
     pub fn timeout(self, timeout: Duration) -> Self {
-        let newer = self.newer.map(|(call, read)| (call.timeout(timeout), read));
-        let unmarked = self.unmarked.map(|call| call.timeout(timeout));
+        let call = self.call.map(|call| match call {
+            Call::Plain(call) => Call::Plain(call.timeout(timeout)),
+            Call::Named(call, read) => Call::Named(call.timeout(timeout), read),
+        });
+        let older = self.older.map(|call| call.timeout(timeout));
         let lookup = self.lookup.map(|call| Box::new(call.timeout(timeout)));
-        Self { call: self.call.map(|call| call.timeout(timeout)), newer, unmarked, lookup }
+        Self { call, older, lookup }
     }
 
     /// As [`DurableCall::idempotency_key`], for a signal that its sender may repeat.
@@ -119,9 +125,12 @@ impl<T> Command<T> {
     /// A run that is deleted or expires frees its idempotency keys for the next run, except that of the deletion itself.
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         let key = key.into();
-        let newer = self.newer.map(|(call, read)| (call.idempotency_key(&key), read));
-        let unmarked = self.unmarked.map(|call| call.idempotency_key(&key));
-        Self { call: self.call.map(|call| call.idempotency_key(key)), newer, unmarked, lookup: self.lookup }
+        let older = self.older.map(|call| call.idempotency_key(&key));
+        let call = self.call.map(|call| match call {
+            Call::Plain(call) => Call::Plain(call.idempotency_key(key)),
+            Call::Named(call, read) => Call::Named(call.idempotency_key(key), read),
+        });
+        Self { call, older, lookup: self.lookup }
     }
 }
 
@@ -130,9 +139,14 @@ impl<T: 'static> IntoFuture for Command<T> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let call = self.call.map(after_start);
-        let newer = self.newer.map(|(call, read)| (after_start(call), read));
-        let unmarked = self.unmarked.map(IntoFuture::into_future);
+        let call = self.call.map(|call| match call {
+            Call::Plain(call) => after_start(call),
+            Call::Named(call, read) => {
+                let reply = after_start(call);
+                Box::pin(async move { Ok(reply.await?.and_then(|payload| read(&payload))) })
+            }
+        });
+        let older = self.older.map(IntoFuture::into_future);
         let lookup = self.lookup.map(|call| after_start(*call));
         Box::pin(async move {
             if let Some(lookup) = lookup {
@@ -142,18 +156,11 @@ impl<T: 'static> IntoFuture for Command<T> {
                     error => error,
                 })?;
             }
-            if let Some((newer, read)) = newer {
-                match newer.await {
-                    // The leader runs an earlier release, or the older message has used the idempotency key.
-                    Err(durable::Error::Invalid { .. } | durable::Error::IdempotencyKeyReused) => {}
-                    reply => return read(&reply??),
-                }
-            }
-            let unmarked = match (call?.await, unmarked) {
-                (Err(durable::Error::IdempotencyKeyReused), Some(unmarked)) => unmarked,
+            let older = match (call?.await, older) {
+                (Err(durable::Error::IdempotencyKeyReused), Some(older)) => older,
                 (reply, _) => return reply?,
             };
-            unmarked.await?
+            older.await?
         })
     }
 }

@@ -81,8 +81,7 @@ impl Selection {
     /// Names the command. A run that the same action has changed under this id is not changed again, whatever the filter.
     ///
     /// Use it if the program may repeat a command that has finished: after a crash, or with further choices for the runs that have refused.
-    /// A run keeps the ids of its last 32 commands, and each for at least a day. Below version 4 of the store it keeps them for a day.
-    /// A deleted run keeps none.
+    /// A run keeps the ids of its last 32 commands, and each for at least a day. A deleted run keeps none.
     pub fn command_id(self, id: impl Into<String>) -> Self {
         Self { name: Some(id.into()), ..self }
     }
@@ -284,7 +283,7 @@ impl Selection {
             let run = self.kind.key(&key);
             let outcome = match command {
                 Some(command) => run.apply_once(&self.filter, action, command).await,
-                None => run.apply(&self.filter, action, None).await,
+                None => run.apply(&self.filter, action).await,
             };
             (key, outcome)
         };

@@ -208,10 +208,10 @@ impl Definition {
     }
 
     /// An input with its defaults, if they are random. Otherwise each replay would have other ones.
-    pub(crate) fn settled(&self, input: Payload, form: Form) -> Payload {
+    pub(crate) fn settled(&self, input: Payload) -> Payload {
         let settled = self
             .is_unsettled(&input)
-            .then(|| (self.input.replacing)(&input, &input, form, self.store.system()).ok());
+            .then(|| (self.input.replacing)(&input, &input, Form::Readable, self.store.system()).ok());
         settled.flatten().unwrap_or(input)
     }
 

@@ -10,7 +10,7 @@ use crate::format::filter::{Action, Filter};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CommandId(u64);
 
-/// Changes the run if it still matches, unless the command has changed it before. A leader of release 0.1.4 rejects it.
+/// Changes the run if it still matches, unless the command has changed it before.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Apply {
     pub(crate) filter: Filter,

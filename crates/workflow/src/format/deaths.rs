@@ -38,7 +38,7 @@ pub(crate) struct Deaths {
     /// The first few others. Another operation may be held back for each.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unexplained: Vec<Process>,
-    /// Where they have died, with the latest last. It and the following need version 5 of the store.
+    /// Where they have died, with the latest last.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     machines: Vec<Machine>,
     /// The nodes that were running when its trial alone began.
@@ -96,7 +96,7 @@ pub(crate) struct Trial {
 /// Why an attempt must wait for a trial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspicion {
-    /// As if the default limit applied, which is all that release 0.1.5 knows.
+    /// As if the default limit applied.
     pub(crate) deaths: u32,
     /// If it is the cause, it has ended its process by then.
     pub(crate) window: Duration,

@@ -8,7 +8,7 @@ use crate::format::journal::Entry;
 use crate::format::mark::Uses;
 use crate::format::rewind::DroppedInput;
 
-/// It needs version 4 of the store. It names entries by their places.
+/// It names entries by their places.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Ending {

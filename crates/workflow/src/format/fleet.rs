@@ -1,4 +1,4 @@
-//! What runs and queues store about workers that are neither healthy nor dead. All of it needs version 5 of the store.
+//! What runs and queues store about workers that are neither healthy nor dead.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ pub(crate) struct SilentAttempt {
     pub(crate) deaths: Deaths,
 }
 
-/// A worker by its process, and by the hash of its name. The name finds it after a restart, and is all that release 0.1.5 sends.
+/// A worker by its process, and by the hash of its name. The name finds it after a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WorkerRef(pub(crate) Process, pub(crate) u32);
 

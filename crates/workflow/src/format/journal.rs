@@ -187,7 +187,7 @@ impl Entry {
         Self { mark, ..Self::arrived(Sort::Input, "input".to_owned(), value, now_ms) }
     }
 
-    /// It is a value that counts as inserted, so that release 0.1.3 reads it and ignores it.
+    /// It is stored as a value that counts as inserted, which a replay need not reach.
     pub(crate) fn note(note: Note, name: String, result: Recorded, build: &str, now_ms: u64) -> Self {
         let mark = Mark { build: Some(build.to_owned()), note: Some((note, 0)), ..Mark::default() };
         Self { result, mark, is_inserted: true, ..Self::arrived(Sort::Value, name, Payload::unit(), now_ms) }

@@ -1,4 +1,4 @@
-//! The messages between a run and its *starter*, which is its schedule or its parent. They need version 4 of the store.
+//! The messages between a run and its *starter*, which is its schedule or its parent.
 //!
 //! A schedule names a run by its key, and a parent by `kind/key`.
 

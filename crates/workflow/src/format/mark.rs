@@ -55,8 +55,8 @@ pub(crate) struct Mark {
     /// For a name that has a `/`, in a journal that records facts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) path: Option<Lengths>,
-    /// The place of the latest result that the function had taken when the operation began. It needs version 4 of the store, as the
-    /// next five do. Without it, `undoes` may be a guess of release 0.1.4.
+    /// The place of the latest result that the function had taken when the operation began. Journals of 0.1.4 lack it and
+    /// the next five. Without it, `undoes` may be a guess of release 0.1.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) taken: Option<usize>,
     /// Likewise without inserted operations, if that differs.
@@ -77,7 +77,7 @@ pub(crate) struct Mark {
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_saga_step: bool,
     /// The place of the latest failure of another build's inserted operation that the function had taken. `after_failures` does not
-    /// count those. It needs version 4 of the store.
+    /// count those.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) inserted_failure: Option<usize>,
 }

@@ -23,7 +23,7 @@ pub struct Payload(Bytes);
 pub(crate) type Recorded = Result<Payload, Failure>;
 
 impl Payload {
-    /// In the compact form, which any release reads.
+    /// In the compact form.
     pub(crate) fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self, Error> {
         Self::in_form(value, Form::Compact)
     }

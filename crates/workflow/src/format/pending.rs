@@ -34,7 +34,7 @@ pub struct Pending {
     /// When its delay began, or when its child was cancelled. It means nothing without `due_ms` or `child`.
     set_ms: Option<u64>,
     pub(crate) has_progress: bool,
-    /// It is stored from version 3 of the store on.
+    /// It is empty in what release 0.1.3 has stored.
     #[serde(default, skip_serializing_if = "Mark::is_empty")]
     pub(crate) mark: Mark,
     /// Likewise.
@@ -101,7 +101,6 @@ pub(crate) struct Attempts {
     /// Where that call waits.
     #[serde(skip_serializing_if = "Option::is_none")]
     callee: Option<String>,
-    /// The following need version 4 of the store.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) deaths: Deaths,
     /// For a task, the number of its latest call in the run's log of those.
@@ -109,7 +108,7 @@ pub(crate) struct Attempts {
     pub(crate) task: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) runner: Option<Runner>,
-    /// Few tasks have one. It needs version 5.
+    /// Few tasks have one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) record: Option<Box<TaskRecord>>,
 }

@@ -44,7 +44,7 @@ pub struct Resumed {
     pub renewed: Vec<String>,
     /// How many run again in all.
     pub count: u64,
-    /// It is not serialised with the other fields, and is empty if the run's leader has release 0.1.4.
+    /// It is not serialised with the other fields.
     #[serde(skip)]
     pub details: ResumeDetails,
 }
@@ -82,11 +82,11 @@ pub(crate) struct Rewind {
     pub(crate) unrecorded: Vec<Uses>,
     /// They also apply to its failed children.
     pub(crate) choices: Resume,
-    /// They come from the ending, so they need version 4 of the store.
+    /// They come from the ending.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) inputs: Vec<DroppedInput>,
     /// The names of the deadlines that the run may miss without a pause. `None` after a termination, which gives no deadline a new
-    /// time, and below version 4 of the store.
+    /// time, and in a resume by release 0.1.4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) waived_deadlines: Option<BTreeSet<String>>,
 }

@@ -79,7 +79,7 @@ pub struct Summary {
     /// The schedule or parent that must let it go on after a resume or a pause, as `kind/key` of the durable store.
     #[serde(default)]
     pub awaited_run: Option<String>,
-    /// For a schedule, from version 3 of the store on.
+    /// For a schedule.
     #[serde(default)]
     pub timetable: Option<Timetable>,
     /// The numbers of the journal's entries that record its latest [resumes](crate::Run::resume).
@@ -91,7 +91,7 @@ pub struct Summary {
     /// Its [view](crate::Workflow::set_view).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view: Option<Payload>,
-    /// The names of the signals that its kind [declares](crate::Kind::accepting) on its leader, sorted. A leader of release 0.1.4 reports none.
+    /// The names of the signals that its kind [declares](crate::Kind::accepting) on its leader, sorted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signals: Vec<String>,
     #[serde(default)]

@@ -103,8 +103,8 @@ pub struct News {
     pub doubted: Vec<u64>,
 }
 
-/// From a worker to a run. It may be repeated.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+/// The content of a [`BeginAttempt`]. A worker of release 0.1.5 sends it bare, and gets no task.
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct BeginTask {
     pub(crate) offer: Offer,
     /// A random id of its [process](super::deaths::Process). A ticket begins under only one.
@@ -113,11 +113,11 @@ pub(crate) struct BeginTask {
     pub(crate) trial: Option<Trial>,
 }
 
-/// Like [`BeginTask`], from a worker that reads [`Details`]. A leader of release 0.1.5 rejects it.
+/// From a worker to a run. It may be repeated.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct BeginAttempt(pub(crate) BeginTask);
 
-/// What version 5 of the store adds to an [`Assignment`].
+/// What follows an [`Assignment`] in the reply of a run.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Details {
     /// How many parts of a large input the worker must read.
@@ -165,7 +165,7 @@ pub struct Assignment {
     pub first_value: u64,
     /// That of its run.
     pub trace: Bytes,
-    /// Without them, the run's leader may only know the updates and outcomes of release 0.1.5.
+    /// They travel beside it.
     #[serde(skip)]
     pub details: Option<Details>,
     /// The last value of progress of the earlier attempts, once the worker has read it.
@@ -201,7 +201,7 @@ pub enum Update {
 pub enum Demand {
     /// It waits for this attempt.
     Current,
-    /// It has counted the attempt as lost, but would take its success. Only below version 5 of the store.
+    /// No run sends it. It keeps the position of the next variant on the wire.
     Superseded,
     /// The attempt must stop.
     Withdrawn,

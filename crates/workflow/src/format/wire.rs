@@ -31,7 +31,7 @@ pub(crate) struct Start {
     pub(crate) trace: Bytes,
 }
 
-/// A start by another run or by a schedule, which chooses the nonce. It needs version 3 of the store.
+/// A start by another run or by a schedule, which chooses the nonce.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Launch {
     pub(crate) start: Start,
@@ -94,7 +94,7 @@ pub(crate) enum Control {
     Declare(Schedule, Payload, Overlap),
 }
 
-/// Changes the run if it still matches. Its reply is `None` otherwise, and else whether it has changed anything.
+/// Deletes the run if it still matches. Its reply is `None` otherwise, and else whether it has changed anything.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct IfMatching {
     pub(crate) filter: Filter,
@@ -126,7 +126,7 @@ pub(crate) struct ChildEnded {
     pub(crate) outcome: Recorded,
 }
 
-/// Like [`Resume`], whose reply cannot grow. This one's has the details too. A leader of release 0.1.4 rejects it.
+/// Resumes the run. Its reply is a [`Resumed`] with its details.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ResumeInDetail {
     pub(crate) choices: Resume,
@@ -142,7 +142,7 @@ pub(crate) struct ChildRefused {
     pub(crate) reason: String,
 }
 
-/// Asks a child whether it still exists. It needs version 4 of the store.
+/// Asks a child whether it still exists.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Probe {
     /// Both are `kind/key`.
@@ -161,7 +161,7 @@ pub(crate) struct Probed {
     pub(crate) status: Option<Status>,
 }
 
-/// The reminder of a run that was held back, until it has sent [`LiftHolds`] to each paused run. It needs version 4 of the store.
+/// The reminder of a run that was held back, until it has sent [`LiftHolds`] to each paused run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ReviewHolds {
     /// Random. A run may have several.
@@ -237,6 +237,7 @@ impl Wire for Resume {
     const TAG: &'static str = "workflow.resume";
 }
 
+/// Release 0.1.4 sent it, and its receipts may be stored. Without a receipt it is rejected.
 impl Request for Resume {
     type Reply = Result<Resumed, Error>;
 }

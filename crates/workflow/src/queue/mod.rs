@@ -49,7 +49,7 @@ pub(crate) struct Want {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WantWorker(pub(crate) Want);
 
-/// Like [`WantWorker`], for a task with limits or a past. It and the next two need version 5 of the store.
+/// Like [`WantWorker`], for a task with limits or a past.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct WantWorkerWith(pub(crate) Want, pub(crate) Needs);
 

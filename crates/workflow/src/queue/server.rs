@@ -392,7 +392,7 @@ enum Obstacle {
 }
 
 impl Tenant {
-    /// Sorts by the permits that it holds, and then by its turn. It is one number, so that earlier releases read the same rows.
+    /// Sorts by the permits that it holds, and then by its turn. It is one number, as in the rows that earlier releases have stored.
     fn rank(&self) -> u64 {
         (self.running.min(u64::MAX >> TURN_BITS) << TURN_BITS) | (self.turn % (1 << TURN_BITS))
     }

@@ -17,7 +17,7 @@ pub(super) struct Large {
     results: BTreeMap<String, Log<Bytes>>,
     /// The parts so far of the next value that the function has reported.
     upload: Option<Log<Bytes>>,
-    /// Those of pending tasks, by their ids. They need version 5 of the store.
+    /// Those of pending tasks, by their ids.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     inputs: BTreeMap<String, Log<Bytes>>,
     /// The parts so far of the results that workers are sending, by ticket. Likewise.

@@ -52,7 +52,7 @@ pub(super) async fn grant(server: &mut Server, Grant { ticket, operation }: Gran
     };
     let Some(was_granted) = was_granted else { return release(server, ticket, cx) };
     if was_granted {
-        // This is an audit. The run may have been paused below version 4 of the store.
+        // This is an audit. Release 0.1.4 may have paused the run, and has left it its permits.
         return admission::yield_if_idle(server, cx);
     }
     server.change(cx, |_| ());

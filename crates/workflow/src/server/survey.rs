@@ -1,4 +1,4 @@
-//! Asks the members that are up which schedules and limits their programs declare. Release 0.1.4 does not answer.
+//! Asks the members that are up which schedules and limits their programs declare.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

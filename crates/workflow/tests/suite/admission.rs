@@ -138,22 +138,12 @@ fn a_paused_run_that_is_cancelled_compensates_within_the_limit() {
 
 #[tier::slow]
 #[test]
-fn a_paused_run_keeps_its_permit_until_the_store_has_version_4() {
-    from_version(
-        (3, "paused-with-permit"),
-        jobs,
-        async move |site, _| {
-            site.begin("paused", PAUSES).await;
-            site.begin("other", WORKS).await;
-            assert_eq!(site.after(20, "other").await.status, Status::Waiting);
-            Ok(())
-        },
-        async move |site, ran| {
-            site.raise_version(jobs(&ran)).await;
-            assert_eq!(site.after(620, "other").await.status, Status::Completed);
-            Ok(())
-        },
-    );
+fn a_run_that_was_paused_at_version_3_yields_its_permit() {
+    // `paused` is paused with the only permit, and `other` waits for it.
+    from_version((3, "paused-with-permit"), jobs, async move |site, _| {
+        assert_eq!(site.after(620, "other").await.status, Status::Completed);
+        Ok(())
+    });
 }
 
 #[tier::slow]

@@ -1,17 +1,15 @@
 //! A bulk command changes each run once, and an erasure leaves nothing.
 
-use std::time::SystemTime;
-
 use durable::Store;
 use genserver::{Cx, GenServer, HandleCall, Outcome as Turn, ReplyTo, Request, Wire};
 use netkernel::host;
 use serde::{Deserialize, Serialize};
 use sim::SECOND;
 use workflow::names::Signal;
-use workflow::{Action, Error, Failure, Filter, Resume, Status, Tally, Workflow};
+use workflow::{Action, Error, Failure, Filter, Resume, Resumed, Status, Tally, Workflow};
 
 use super::flows::*;
-use super::versions::{at_version, from_version};
+use super::versions::from_version;
 
 const RUNS: u64 = 12;
 
@@ -61,20 +59,17 @@ async fn interrupt(store: &Store, filter: Filter, action: &Action) -> Result<(),
     Ok(())
 }
 
-/// Runs a test at the store's version of release 0.1.4, and at the newest.
-fn at_both_versions<T: Future<Output = sim::Result> + Send + 'static>(test: fn(Store, Ran) -> T) {
-    for version in [3, durable::STORE_VERSION] {
-        let ran = Ran::default();
-        at_version(version, declared(&ran, order, defaults), move |site| {
-            let ran = ran.cleared();
-            async move { site.with(move |store| test(store, ran)).await }
-        });
-    }
+fn on_store<T: Future<Output = sim::Result> + Send + 'static>(test: fn(Store, Ran) -> T) {
+    on_strict(
+        order,
+        defaults,
+        move |site, ran| async move { site.with(move |store| test(store, ran)).await },
+    );
 }
 
 #[test]
 fn a_rewind_by_time_changes_each_run_once_and_so_does_the_next() {
-    at_both_versions(|store, ran| async move {
+    on_store(|store, ran| async move {
         execute_all(&store, 1).await;
         for times in [2, 3] {
             assert_eq!(apply(&store, recent(), &rewind()).await?, (RUNS, 0, 0));
@@ -87,7 +82,7 @@ fn a_rewind_by_time_changes_each_run_once_and_so_does_the_next() {
 #[tier::slow]
 #[test]
 fn a_command_that_is_repeated_after_an_interruption_changes_the_rest_as_its_dry_run_says() {
-    at_both_versions(|store, ran| async move {
+    on_store(|store, ran| async move {
         execute_all(&store, 99).await;
         let filters: [fn() -> Filter; 4] =
             [recent, Filter::new, || Filter::new().prefix("a/"), || recent().status(Status::Failed)];
@@ -108,7 +103,7 @@ fn a_command_that_is_repeated_after_an_interruption_changes_the_rest_as_its_dry_
 
 #[test]
 fn a_narrower_command_does_not_finish_an_interrupted_one() {
-    at_both_versions(|store, ran| async move {
+    on_store(|store, ran| async move {
         execute_all(&store, 0).await;
         interrupt(&store, recent(), &rewind()).await?;
         let an_hour_ago = host::time_of_day() - 3_600 * SECOND;
@@ -122,7 +117,7 @@ fn a_narrower_command_does_not_finish_an_interrupted_one() {
 
 #[test]
 fn two_interleaved_commands_change_each_run_once_each() {
-    at_both_versions(|store, ran| async move {
+    on_store(|store, ran| async move {
         execute_all(&store, 0).await;
         let filters = [recent(), Filter::new().prefix("a/")];
         for filter in filters.clone() {
@@ -138,7 +133,7 @@ fn two_interleaved_commands_change_each_run_once_each() {
 
 #[test]
 fn a_last_page_that_is_sent_again_changes_nothing() {
-    at_both_versions(|store, ran| async move {
+    on_store(|store, ran| async move {
         execute_all(&store, 0).await;
         let mut first = flows(&store).matching(Filter::new());
         first.apply_to_page(&rewind(), 5, &mut Tally::default()).await?;
@@ -153,17 +148,12 @@ fn a_last_page_that_is_sent_again_changes_nothing() {
 }
 
 #[test]
-fn an_interrupted_command_is_continued_after_the_version_has_risen() {
+fn a_command_that_was_interrupted_at_version_3_is_continued() {
+    // All runs have completed, and a rewind of them was interrupted.
     from_version(
         (3, "interrupted-command"),
         |ran| declared(ran, order, defaults),
-        async move |site, _| {
-            site.with(async |store| execute_all(&store, 0).await).await;
-            site.with(async |store| interrupt(&store, recent(), &rewind()).await).await?;
-            Ok(())
-        },
         async move |site, ran| {
-            site.raise_version(declared(&ran, order, defaults)).await;
             site.with(async |store| apply(&store, recent(), &rewind()).await).await?;
             assert_each_ran(&ran, 2);
             Ok(())
@@ -173,7 +163,7 @@ fn an_interrupted_command_is_continued_after_the_version_has_risen() {
 
 #[test]
 fn a_named_command_changes_a_run_once_whatever_its_filter_and_answers() {
-    at_both_versions(|store, ran| async move {
+    on_store(|store, ran| async move {
         execute_all(&store, 0).await;
         let answered = Action::Resume(Resume::new().from("charge").keep("alert"));
         for (id, filter, action, expected) in [
@@ -195,7 +185,7 @@ fn a_named_command_changes_a_run_once_whatever_its_filter_and_answers() {
 
 #[test]
 fn a_repeat_that_answers_a_question_makes_no_new_command() {
-    at_both_versions(|store, ran| async move {
+    on_store(|store, ran| async move {
         execute_all(&store, 99).await;
         let first = Resume::new().repeat("charge");
         for (choices, skipped) in [(first.clone(), 0), (first.repeat("failed:charge"), RUNS)] {
@@ -210,7 +200,7 @@ fn a_repeat_that_answers_a_question_makes_no_new_command() {
 
 #[test]
 fn a_rewind_has_not_finished_if_its_caller_has_vanished_during_its_last_runs() {
-    at_both_versions(|store, ran| async move {
+    on_store(|store, ran| async move {
         execute_all(&store, 0).await;
         let mut vanished = flows(&store).matching(recent());
         vanished.apply_to_page(&rewind(), 99, &mut Tally::default()).await?;
@@ -301,30 +291,31 @@ impl HandleCall<IfMatching> for ReleasedRun {
     }
 }
 
+impl HandleCall<Resume> for ReleasedRun {
+    async fn call(&mut self, _: Resume, _: ReplyTo<Result<Resumed, Error>>, _: &mut Cx<Self>) -> Turn {
+        unreachable!("it only gives the address its type")
+    }
+}
+
 #[test]
-fn a_client_of_0_1_4_that_finds_a_run_again_is_refused() {
-    at_both_versions(|store, ran| async move {
-        run(&store, "a").execute(&1).await.ok();
-        let by_time = Filter::new().since(SystemTime::UNIX_EPOCH);
-        for (filter, times) in
-            [(by_time.clone(), 2), (by_time.clone(), 2), (by_time.status(Status::Completed), 3)]
-        {
-            store
-                .kind::<ReleasedRun>("workflow:flows")
-                .key("a")
-                .call(IfMatching(filter, rewind()))
-                .await?
-                .ok();
-            pass(1).await;
-            assert_eq!(ran.count("a"), times);
+fn the_commands_of_a_client_of_0_1_4_fail_with_the_way_to_upgrade() {
+    on_store(|store, ran| async move {
+        run(&store, "a").execute(&1).await.unwrap_err();
+        let address = store.kind::<ReleasedRun>("workflow:flows").key("a");
+        let in_bulk = address.call(IfMatching(Filter::new(), rewind())).await?.unwrap_err();
+        let alone = address.call(Resume::new()).await?.unwrap_err();
+        for error in [in_bulk, alone].map(|error| error.to_string()) {
+            assert!(error.contains("release 0.1.4") && error.contains("upgrade"), "{error}");
         }
+        pass(1).await;
+        assert_eq!(ran.count("a"), 1);
         Ok(())
     });
 }
 
 #[test]
 fn an_erasure_also_deletes_a_run_that_begins_behind_its_cursor() {
-    at_both_versions(|store, _| async move {
+    on_store(|store, _| async move {
         execute_all(&store, 0).await;
         let tenant = || flows(&store).matching(Filter::new().prefix("a/"));
         let mut first = tenant();

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use workflow::names::Signal;
 use workflow::{Retry, Status, Workflow};
 
-use super::builds::{Site, shards};
+use super::builds::Site;
 use super::flows::*;
 
 /// Two people, whose order changes after the first payment, as that of a `HashMap` may.
@@ -408,36 +408,6 @@ fn a_call_that_can_never_be_valid_fails_at_once() {
                 tokio::time::timeout(5 * SECOND, run(&store, &case.to_string()).execute(&case)).await??;
             assert!(failure.contains(reason), "{failure}");
         }
-        Ok(())
-    });
-}
-
-#[test]
-fn below_version_3_a_run_is_lenient_and_stays_so() {
-    async fn wait(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
-        ran.step(&wf, "pay").input("ada").await?;
-        wf.timeout("deadline", 60 * SECOND, wf.receive(Signal::named("go"))).await.map(|()| String::new())
-    }
-    super::one_seed::in_a_world(|world| async move {
-        let ran = Ran::default();
-        let program = declared(&ran, wait, defaults);
-        // An empty backup of release 0.1.3 makes a store of version 2.
-        let held = (std::sync::Arc::clone(&program), shards(2).hold_version(true));
-        let site = Site::start(&world, 1, held, Some(super::builds::empty_backup(2).into())).await?;
-        site.begin("old", 0).await;
-        assert!(!site.after(1, "old").await.is_strict());
-        let stored =
-            site.with(async |store| store.kind::<()>("workflow:flows").key("old").inspect().await).await?;
-        let json = stored.state.unwrap().json.unwrap();
-        assert!(json.contains("deadline") && !json.contains("checks") && !json.contains("mark"), "{json}");
-
-        site.prepare(program, |settings| settings.hold_version(false));
-        site.restart().await;
-        site.begin("new", 0).await;
-        assert!(site.after(1, "new").await.is_strict());
-        site.signal("old", "go").await;
-        let summary = site.after(1, "old").await;
-        assert!(summary.status == Status::Completed && !summary.is_strict(), "{summary:?}");
         Ok(())
     });
 }

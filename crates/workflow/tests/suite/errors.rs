@@ -7,7 +7,7 @@ use sim::SECOND;
 use workflow::names::Signal;
 use workflow::{Error, Retry, Status, Workflow, Workflows};
 
-use super::builds::{Site, empty_backup, shards, through_a_backup};
+use super::builds::{Site, shards, through_a_backup};
 use super::flows::*;
 use super::one_seed::in_a_world;
 
@@ -154,20 +154,19 @@ fn a_changed_type_or_a_missing_kind_holds_a_run_until_the_rollback() {
     });
 }
 
-/// No step counts deaths at that version.
+/// It ends outside any step, so no step counts a death.
 #[test]
-fn at_version_3_a_run_whose_process_keeps_ending_is_delayed_and_reported() {
+fn a_run_whose_process_keeps_ending_is_delayed_and_reported() {
     async fn deadly(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
-        let work = |_| async {
-            pass(if ran.note("deadly") <= 6 { 50 } else { 0 }).await;
-            Ok(String::new())
-        };
-        wf.step("deadly", work).await
+        if ran.note("deadly") <= 6 {
+            pass(50).await;
+        }
+        wf.step("work", async |_| Ok(String::new())).await
     }
     in_a_world(async |world| {
         let ran = Ran::default();
-        let program = (declared(&ran, deadly, defaults), shards(2).hold_version(true));
-        let site = Site::start(&world, 1, program, Some(empty_backup(3).into())).await?;
+        let program = (declared(&ran, deadly, unchecked), shards(2));
+        let site = Site::start(&world, 1, program, None).await?;
         site.with(async |store| run(&store, "a").start(&0).await).await?;
         for attempts in 1..=6 {
             while ran.all().len() < attempts {

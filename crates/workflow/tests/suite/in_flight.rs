@@ -6,7 +6,6 @@ use workflow::{Operation, Status, Workflow};
 
 use super::flows::*;
 use super::resumes::{act, effects};
-use super::versions::at_version;
 
 /// A step without an input, which outlasts its node.
 fn hang<'a>(wf: &'a Workflow, name: &'a str) -> Operation<'a, ()> {
@@ -65,7 +64,7 @@ fn a_parallel_step_does_not_hide_a_step_in_flight() {
 }
 
 #[test]
-fn only_a_step_of_a_saga_is_stored_and_only_at_version_4() {
+fn only_a_step_of_a_saga_is_stored() {
     async fn both(wf: Workflow, _: Outside, _: u64) -> Outcome {
         let saga = wf.saga();
         tokio::try_join!(saga.run(hang(&wf, "inside")), hang(&wf, "outside")).map(|_| String::new())
@@ -73,15 +72,12 @@ fn only_a_step_of_a_saga_is_stored_and_only_at_version_4() {
     async fn changed(wf: Workflow, _: Outside, _: u64) -> Outcome {
         wf.receive(Signal::named("never")).await
     }
-    for version in [3, 4] {
-        at_version(version, declared(&Ran::default(), both, defaults), move |site| async move {
-            site.begin("a", 0).await;
-            site.after(1, "a").await;
-            site.switch_to(declared(&Ran::default(), changed, defaults)).await;
-            let pending = site.after(9, "a").await.pending;
-            assert_eq!(pending.contains_key("inside"), version == 4);
-            assert!(!pending.contains_key("outside"));
-            Ok(())
-        });
-    }
+    on_strict(both, defaults, async |site, ran| {
+        site.begin("a", 0).await;
+        site.after(1, "a").await;
+        site.switch_to(declared(&ran, changed, defaults)).await;
+        let pending = site.after(9, "a").await.pending;
+        assert!(pending.contains_key("inside") && !pending.contains_key("outside"));
+        Ok(())
+    });
 }

@@ -8,7 +8,7 @@ use sim::SECOND;
 use workflow::names::Signal;
 use workflow::{Action, Error, Failure, Filter, Resume, Status, Warning, Workflow};
 
-use super::builds::{Site, empty_backup, shards};
+use super::builds::{Site, shards};
 use super::flows::*;
 use super::one_seed::in_a_world;
 
@@ -132,35 +132,26 @@ async fn has_secret(site: &Site) -> bool {
 
 #[test]
 fn a_deleted_run_and_its_children_are_not_in_the_next_backup() {
-    // Below version 3 of the store a run keeps no list of its children.
-    for (holds_version, input, count) in [(false, 0, 304), (true, 1, 4)] {
-        in_a_world(move |world| async move {
-            let program = declared(&Ran::default(), family, unchecked);
-            let backup = holds_version.then(|| empty_backup(2).into());
-            let site =
-                Site::start(&world, 1, (program.clone(), shards(2).hold_version(holds_version)), backup)
-                    .await?;
-            let runs =
-                async || site.with(async |store| flows(&store).matching(Filter::new()).count().await).await;
-            site.begin("root", input).await;
-            site.begin("other", 3).await;
-            world.run_for(30 * SECOND).await;
-            if holds_version {
-                site.freeze("2-family", || ()).await;
-            }
-            site.prepare(program, |settings| settings.hold_version(false));
-            site.restart().await;
-            assert!(runs().await? == count + 1 && has_secret(&site).await);
-            for exists in [true, false] {
-                assert_eq!(site.with(async |store| run(&store, "root").delete().await).await?, exists);
-                world.run_for(5 * SECOND).await;
-            }
-            assert!(runs().await? == 1 && !has_secret(&site).await);
-            Ok(())
-        });
-    }
+    in_a_world(|world| async move {
+        let program = declared(&Ran::default(), family, unchecked);
+        let site = Site::start(&world, 1, (program, shards(2)), None).await?;
+        let runs =
+            async || site.with(async |store| flows(&store).matching(Filter::new()).count().await).await;
+        site.begin("root", 0).await;
+        site.begin("other", 3).await;
+        world.run_for(30 * SECOND).await;
+        site.restart().await;
+        assert!(runs().await? == 305 && has_secret(&site).await);
+        for exists in [true, false] {
+            assert_eq!(site.with(async |store| run(&store, "root").delete().await).await?, exists);
+            world.run_for(5 * SECOND).await;
+        }
+        assert!(runs().await? == 1 && !has_secret(&site).await);
+        Ok(())
+    });
 }
 
+/// A store of version 2 has run `root` with the input 1, and `other` with 3.
 #[test]
 fn a_run_without_a_list_of_its_children_is_deleted_with_them() {
     in_a_world(async |world| {

@@ -6,7 +6,6 @@ use workflow::{Action, Error, Failure, Filter, Overlap, Resume, Status, Workflow
 
 use super::builds::Site;
 use super::flows::*;
-use super::versions::at_version;
 
 async fn billing(wf: Workflow, Outside { ran, .. }: Outside, seconds: u64) -> Outcome {
     let bill = wf.step("bill", async |_| {
@@ -192,23 +191,6 @@ fn a_schedule_whose_run_has_vanished_misses_no_time() {
             let ends = Vec::from_iter(past.iter().skip(3).map(|past| past.status));
             assert_eq!(ends, [Status::Terminated, Status::Completed, Status::Completed].map(Some));
             Ok(())
-        });
-    }
-}
-
-#[test]
-fn below_version_4_a_resume_that_may_overlap_is_refused() {
-    for overlap in [Overlap::Skip, Overlap::Allow] {
-        let ran = Ran::default();
-        at_version(3, declared(&ran, billing, defaults), move |site| {
-            let ran = ran.cleared();
-            async move {
-                let key = fail_three(&site, &ran, overlap, 4).await.remove(0);
-                let resumed = site.with(async move |store| run(&store, &key).resume().await).await;
-                let needs_upgrade = resumed.err().map(|error| error.to_string().contains("version 4"));
-                assert_eq!(needs_upgrade, (overlap == Overlap::Skip).then_some(true));
-                Ok(())
-            }
         });
     }
 }

@@ -1,7 +1,5 @@
 //! A failure that the function has handled stays, without a question where the run shows that. A fallback may be a signal.
 
-use std::sync::Arc;
-
 use sim::SECOND;
 use workflow::names::Signal;
 use workflow::{Failure, Resume, Workflow};
@@ -9,7 +7,7 @@ use workflow::{Failure, Resume, Workflow};
 use super::builds::{Build, Site};
 use super::flows::*;
 use super::resumes::{act, assert_refused, effects};
-use super::versions::{at_version, from_version};
+use super::versions::from_version;
 
 /// What the function gets over. Release 0.1.4 resumes each of these with each [`Fatal`] without a question.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -99,60 +97,48 @@ fn reworded(ran: &Ran) -> Build {
     declared(ran, reworded, defaults)
 }
 
-/// Fails a run of each chosen combination, and resumes them without choices.
-fn check_orders(version: u32, deploy: Option<fn(&Ran) -> Build>, is_chosen: fn(Handled, Fatal) -> bool) {
-    let ran = Ran::default();
-    at_version(version, declared(&ran, order, defaults), move |site| {
-        let ran = ran.cleared();
-        async move {
-            let all = HANDLED.into_iter().flat_map(|handled| FATAL.map(|fatal| (handled, fatal)));
-            let chosen = (0..).zip(all).filter(|(_, (handled, fatal))| is_chosen(*handled, *fatal));
-            let runs = Vec::from_iter(chosen.map(|(input, case)| (&*format!("{case:?}").leak(), input)));
-            ran.note("break ship");
-            for (key, input) in &runs {
-                site.begin(key, *input).await;
-            }
-            for (key, _) in &runs {
-                site.result(key).await.unwrap_err();
-            }
-            let invoices = effects(&ran).matches("invoice").count();
-            ran.note("fix ship");
-            for counter_key in ["stock", "points"] {
-                site.with(async move |store| counter(&store, counter_key).add(99).await).await?;
-            }
-            if let Some(deploy) = deploy {
-                site.switch_to(deploy(&ran)).await;
-            }
-            for (key, _) in &runs {
-                let resumed =
-                    site.resume(key, Resume::new()).await.map_err(|error| format!("{key}: {error}"))?;
-                let last = if key.ends_with("Refusal)") { "stock" } else { "ship" };
-                assert_eq!(resumed.repeated, ["charge", last], "{key}");
-            }
-            for (key, _) in &runs {
-                site.result(key).await?;
-            }
-            assert_eq!(effects(&ran).matches("invoice").count(), invoices);
-            Ok(())
+/// Fails a run of each combination, and resumes them without choices.
+fn check_orders(deploy: Option<fn(&Ran) -> Build>) {
+    on_strict(order, defaults, move |site, ran| async move {
+        let all = HANDLED.into_iter().flat_map(|handled| FATAL.map(|fatal| (handled, fatal)));
+        let runs = Vec::from_iter((0..).zip(all).map(|(input, case)| (&*format!("{case:?}").leak(), input)));
+        ran.note("break ship");
+        for (key, input) in &runs {
+            site.begin(key, *input).await;
         }
+        for (key, _) in &runs {
+            site.result(key).await.unwrap_err();
+        }
+        let invoices = effects(&ran).matches("invoice").count();
+        ran.note("fix ship");
+        for counter_key in ["stock", "points"] {
+            site.with(async move |store| counter(&store, counter_key).add(99).await).await?;
+        }
+        if let Some(deploy) = deploy {
+            site.switch_to(deploy(&ran)).await;
+        }
+        for (key, _) in &runs {
+            let resumed = site.resume(key, Resume::new()).await.map_err(|error| format!("{key}: {error}"))?;
+            let last = if key.ends_with("Refusal)") { "stock" } else { "ship" };
+            assert_eq!(resumed.repeated, ["charge", last], "{key}");
+        }
+        for (key, _) in &runs {
+            site.result(key).await?;
+        }
+        assert_eq!(effects(&ran).matches("invoice").count(), invoices);
+        Ok(())
     });
 }
 
 #[test]
 fn a_handled_failure_raises_no_question_when_a_later_saga_fails() {
-    for version in [3, 4] {
-        check_orders(version, None, |_, _| true);
-    }
+    check_orders(None);
 }
 
 #[test]
 fn a_handled_failure_raises_no_question_after_a_deploy() {
-    check_orders(3, Some(reworded), |_, _| true);
-    check_orders(4, Some(|ran| lingering(ran, order)), |_, _| true);
-    // Without a replay, the journal of version 3 has only texts to go by, and no trace of a deadline.
-    check_orders(3, Some(|ran| lingering(ran, order)), |handled, _| {
-        matches!(handled, Handled::Refusal | Handled::Failure)
-    });
+    check_orders(Some(reworded));
+    check_orders(Some(|ran| lingering(ran, order)));
 }
 
 /// If the card is declined, the customer pays by a transfer. A bug then fails the run, with a failure of its own or with that of the card.
@@ -173,15 +159,7 @@ async fn paying_without_bug(wf: Workflow, Outside { ran, .. }: Outside, _: u64) 
 
 #[test]
 fn a_resume_offers_to_keep_a_failure_that_a_signal_has_made_up_for() {
-    async fn write(site: Arc<Site>, ran: Ran, returns_decline: u64, seconds_to_signal: u32) -> sim::Result {
-        ran.note("break card");
-        site.begin("a", returns_decline).await;
-        site.world.run_for(seconds_to_signal * SECOND).await;
-        site.signal("a", "transferred").await;
-        site.result("a").await.unwrap_err();
-        Ok(())
-    }
-    async fn check(site: Arc<Site>, ran: Ran) -> sim::Result {
+    async fn check(site: Site, ran: Ran) -> sim::Result {
         ran.note("fix card");
         assert_refused(site.resume("a", Resume::new()).await, "`keep card#1`");
         site.switch_to(declared(&ran, paying_without_bug, defaults)).await;
@@ -195,8 +173,8 @@ fn a_resume_offers_to_keep_a_failure_that_a_signal_has_made_up_for() {
         [(4, 0, 0), (4, 0, 5), (4, 1, 0), (3, 0, 0), (3, 1, 5)]
     {
         let name = format!("transferred-{returns_decline}-{seconds_to_signal}");
-        let write = move |site, ran| write(site, ran, returns_decline, seconds_to_signal);
-        from_version((version, &name), |ran| declared(ran, paying, defaults), write, check);
+        // `card` has failed, the signal has come after that time, and the run has failed.
+        from_version((version, &name), |ran| declared(ran, paying, defaults), check);
     }
 }
 
@@ -257,17 +235,10 @@ fn a_resume_offers_to_keep_a_timeout_or_a_raced_failure_that_a_signal_has_made_u
     for (version, is_raced, failed) in
         [(4, 0, "limit#1"), (3, 0, "limit#1"), (4, 1, "card#1"), (3, 1, "card#1")]
     {
+        // `card` has timed out or failed, the signal has come after 5 s, and the run has failed.
         from_version(
             (version, &format!("made-up-{is_raced}")),
             |ran| declared(ran, paying, defaults),
-            move |site, ran| async move {
-                ran.note("break card");
-                site.begin("a", is_raced).await;
-                site.world.run_for(5 * SECOND).await;
-                site.signal("a", "transferred").await;
-                site.result("a").await.unwrap_err();
-                Ok(())
-            },
             move |site, _| async move {
                 assert_refused(site.resume("a", Resume::new()).await, &format!("`keep {failed}`"));
                 let kept = site.resume("a", Resume::new().keep(failed).keep_all().dry_run()).await?;

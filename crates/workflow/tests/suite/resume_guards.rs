@@ -251,17 +251,11 @@ fn a_saga_that_was_terminated_during_its_undo_actions_finishes_them() {
 
 #[test]
 fn a_pause_that_was_terminated_at_version_3_outlasts_the_upgrade() {
+    // The run was paused for a failed refund, and then terminated.
     from_version(
         (3, "terminated-pause"),
         |ran| declared(ran, order, defaults),
-        async move |site, ran| {
-            begin_with_broken_refund(&site, &ran, 0).await;
-            terminate(&site).await;
-            assert_refused(site.resume("a", Resume::new()).await, "needs version 4");
-            Ok(())
-        },
-        async move |site, ran| {
-            site.raise_version(declared(&ran, order, defaults)).await;
+        async move |site, _| {
             assert_refused(site.resume("a", Resume::new()).await, "give `keep-all`");
             site.resume("a", Resume::new().keep_all()).await?;
             assert_paused(&site.after(5, "a").await, "an undo action has failed");

@@ -317,17 +317,12 @@ fn accepting_a_failed_undo_at_version_3_accepts_no_divergence() {
         };
         saga.run(body).await.map(|()| String::new())
     }
+    // `ship` and `recall` have failed, and the run is paused. The build is the one that has written it.
     from_version(
         (3, "failed-undo"),
-        |ran| declared(ran, paying, defaults),
+        |ran| declared(ran, paying, |kind| kind.build_id("88ed29a6db8a")),
         async move |site, ran| {
-            ran.note("break ship");
-            ran.note("break recall");
-            site.begin("a", 0).await;
             assert_paused(&site.after(9, "a").await, "an undo action has failed");
-            Ok(())
-        },
-        async move |site, ran| {
             ran.note("switch");
             assert!(site.accept("a").await);
             assert_paused(&site.after(9, "a").await, "has not reached `card`");

@@ -35,14 +35,10 @@ async fn progress(site: &Site) -> String {
 fn each_voided_step_with_values_is_restarted_before_any_new_value() {
     // The marks of the last case take two turns.
     for (version, count) in [(3, 2), (4, 2), (4, 300)] {
+        // The run has completed with `count` as its input.
         from_version(
             (version, &format!("progress-{count}")),
             |ran| declared(ran, answers, unchecked),
-            move |site, _| async move {
-                site.begin("a", count as u64).await;
-                site.result("a").await?;
-                Ok(())
-            },
             move |site, _| async move {
                 let mut expected = "ve".repeat(count);
                 for (from, voided) in [("mail", 0), ("reply", 1), ("reply#1", count)] {

@@ -66,13 +66,10 @@ fn a_kept_deadline_that_is_about_to_pass_is_asked_about() {
 
 #[test]
 fn an_old_journal_asks_about_each_time_of_a_loop() {
+    // The run `a` has failed at `ship`.
     from_version(
         (3, "times-of-a-loop"),
         |ran| declared(ran, rounds, defaults),
-        async move |site, ran| {
-            site.fail(&ran, "ship", 0).await;
-            Ok(())
-        },
         async move |site, _| {
             assert_refused(site.resume("a", Resume::new().repeat("start#2")).await, "`repeat start#1`");
             Ok(())
@@ -164,13 +161,10 @@ fn an_old_journal_asks_before_the_kept_failure_of_a_child_overtakes_its_timeout(
         let (shipped, ordered) = tokio::join!(act(&wf, &ran, "ship"), optional);
         shipped.and(ordered)
     }
+    // The run `a` has failed at `ship`.
     from_version(
         (3, "child-and-timeout"),
         |ran| declared(ran, joined, defaults),
-        async move |site, ran| {
-            site.fail(&ran, "ship", 0).await;
-            Ok(())
-        },
         async move |site, ran| {
             site.switch_to(lingering(&ran, joined)).await;
             let choices = Resume::new().keep("order#1");
@@ -225,6 +219,37 @@ fn an_undo_action_after_the_only_use_is_trusted_until_a_second_use_begins() {
 }
 
 #[test]
+fn the_late_failure_of_a_child_is_retried_with_the_timeout_that_has_dropped_it() {
+    async fn joined(wf: Workflow, Outside { ran, flows, .. }: Outside, depth: u64) -> Outcome {
+        if depth == 1 {
+            let late = async {
+                wf.sleep("work", 9 * SECOND).await?;
+                act(&wf, &ran, "ship").await
+            };
+            return wf.uncancellable(late).await.map(|()| String::new());
+        }
+        let saga = wf.saga();
+        let optional = async {
+            match wf.timeout("limit", 5 * SECOND, wf.child("order", &flows, &1)).await {
+                Err(failure) if failure.is_timeout() => Ok(String::new()),
+                ordered => ordered,
+            }
+        };
+        let body = async {
+            tokio::try_join!(saga.with_undo(act(&wf, &ran, "charge"), act(&wf, &ran, "refund")), optional)?;
+            saga.with_undo(act(&wf, &ran, "pack"), act(&wf, &ran, "unpack")).await?;
+            act(&wf, &ran, "ship").await
+        };
+        saga.run(body).await.map(|()| String::new())
+    }
+    on_strict(joined, defaults, async |site, ran| {
+        site.fail(&ran, "ship", 0).await;
+        site.resume("a", Resume::new()).await?;
+        Ok(site.result("a").await.map(drop)?)
+    });
+}
+
+#[test]
 fn a_timeout_that_has_ended_beside_the_cause_is_not_kept() {
     async fn nested(wf: Workflow, _: Outside, _: u64) -> Outcome {
         wf.timeout("outer", 5 * SECOND, wf.timeout("inner", 5 * SECOND, wf.receive(Signal::named("go"))))
@@ -235,13 +260,10 @@ fn a_timeout_that_has_ended_beside_the_cause_is_not_kept() {
         assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["inner", "outer"]);
         Ok(())
     });
+    // The run `a` has timed out.
     from_version(
         (3, "nested-timeouts"),
         |ran| declared(ran, nested, defaults),
-        async move |site, ran| {
-            site.fail(&ran, "nothing", 0).await;
-            Ok(())
-        },
         async move |site, ran| {
             assert_eq!(site.resume("a", Resume::new().dry_run()).await?.repeated, ["inner", "outer"]);
             site.switch_to(lingering(&ran, nested)).await;
@@ -259,13 +281,10 @@ fn an_old_timeout_after_the_failure_stays_with_its_fallback() {
         act(&wf, &ran, if paid.is_ok() { "receipt" } else { "invoice" }).await?;
         shipped.map(|()| String::new())
     }
+    // The run `a` has failed at `ship`.
     from_version(
         (3, "timeout-after-failure"),
         |ran| declared(ran, late, defaults),
-        async move |site, ran| {
-            site.fail(&ran, "ship", 0).await;
-            Ok(())
-        },
         async move |site, _| {
             assert_eq!(site.resume("a", Resume::new().keep("invoice")).await?.repeated, ["ship"]);
             Ok(())
@@ -282,13 +301,10 @@ fn an_old_deadline_outside_a_saga_gets_a_new_time() {
             _ = wf.sleep_until("end", end) => Err("too late".into()),
         }
     }
+    // The run `a` has missed its deadline.
     from_version(
         (3, "deadline-outside-saga"),
         |ran| declared(ran, late, defaults),
-        async move |site, ran| {
-            site.fail(&ran, "nothing", 0).await;
-            Ok(())
-        },
         async move |site, _| {
             assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["start", "end"]);
             Ok(())
@@ -320,13 +336,10 @@ fn a_later_failure_with_the_text_of_a_refusal_is_not_the_cause() {
         assert_refused(site.resume("a", Resume::new()).await, "`repeat failed:debit#1`");
         Ok(())
     });
+    // The run `a` has failed with the input 0.
     from_version(
         (3, "refusal"),
         |ran| declared(ran, refused, defaults),
-        async move |site, ran| {
-            site.fail(&ran, "nothing", 0).await;
-            Ok(())
-        },
         async move |site, _| {
             assert_refused(site.resume("a", Resume::new()).await, "`repeat failed:debit#1`");
             Ok(())

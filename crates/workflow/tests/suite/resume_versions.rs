@@ -10,13 +10,10 @@ use super::versions::from_version;
 
 #[test]
 fn the_operator_chooses_among_equal_failures() {
+    // The run `a` has failed at `ship`.
     from_version(
         (3, "equal-failures"),
         |ran| declared(ran, outage, defaults),
-        async move |site, ran| {
-            site.fail(&ran, "ship", 0).await;
-            Ok(())
-        },
         async move |site, ran| {
             let replayed = site.resume("a", Resume::new().keep_all().dry_run()).await?;
             assert_eq!(replayed.repeated, ["ship", "alert"]);
@@ -32,17 +29,10 @@ fn the_operator_chooses_among_equal_failures() {
 
 #[test]
 fn a_loop_is_resumed_only_if_all_its_uses_were_undone() {
+    // `a` and `b` have failed at `ship`, with the inputs 0 and 1.
     from_version(
         (3, "undone-loop"),
         |ran| declared(ran, trip, defaults),
-        async move |site, ran| {
-            site.fail(&ran, "ship", 0).await;
-            ran.note("break ship");
-            site.begin("b", 1).await;
-            site.result("b").await.unwrap_err();
-            ran.note("fix ship");
-            Ok(())
-        },
         async move |site, _| {
             assert_eq!(site.resume("a", Resume::new().dry_run()).await?.renewed, ["book"; 3]);
             assert_refused(site.resume("b", Resume::new()).await, "`cancel` ran after");
@@ -52,24 +42,13 @@ fn a_loop_is_resumed_only_if_all_its_uses_were_undone() {
 }
 
 #[test]
-fn a_signal_is_awaited_again_only_after_the_upgrade() {
+fn a_signal_is_awaited_again() {
+    // The run has received `approved` and `paid`, and has failed at `ship`.
     from_version(
         (3, "answered-signal"),
         |ran| declared(ran, confirmed, defaults),
-        async move |site, ran| {
-            ran.note("break ship");
-            site.begin("a", 0).await;
-            for signal in ["approved", "paid"] {
-                site.after(1, "a").await;
-                site.signal("a", signal).await;
-            }
-            site.result("a").await.unwrap_err();
+        async move |site, _| {
             assert_refused(site.resume("a", Resume::new()).await, "`paid` may answer `charge`");
-            assert_refused(site.resume("a", Resume::new().repeat("paid")).await, "need version 4");
-            Ok(())
-        },
-        async move |site, ran| {
-            site.raise_version(declared(&ran, confirmed, defaults)).await;
             site.resume("a", Resume::new().repeat("paid")).await?;
             assert_eq!(site.after(9, "a").await.status, Status::Waiting);
             Ok(())
@@ -83,22 +62,16 @@ fn a_missed_deadline_gets_a_new_time() {
         assert_eq!(site.resume("a", Resume::new()).await?.repeated, ["charge", "charged", "deadline"]);
         Ok(site.result("a").await.map(drop)?)
     }
+    // The run `a` has missed its deadline.
     from_version(
         (3, "missed-deadline"),
         |ran| declared(ran, punctual, defaults),
-        async move |site, ran| {
-            site.fail(&ran, "nothing", 0).await;
-            Ok(())
-        },
         async move |site, _| resume(&site).await,
     );
+    // The same run was resumed, and has completed.
     from_version(
         (3, "met-deadline"),
         |ran| declared(ran, punctual, defaults),
-        async move |site, ran| {
-            site.fail(&ran, "nothing", 0).await;
-            resume(&site).await
-        },
         async move |site, _| {
             // This deadline has lost its race, and has left no entry.
             assert_refused(
@@ -112,13 +85,10 @@ fn a_missed_deadline_gets_a_new_time() {
 
 #[test]
 fn a_start_is_repeated_once_its_run_is_deleted() {
+    // The run `a` has failed at `ship`.
     from_version(
         (3, "started-run"),
         |ran| declared(ran, subscribing, defaults),
-        async move |site, ran| {
-            site.fail(&ran, "ship", 0).await;
-            Ok(())
-        },
         async move |site, _| {
             assert_refused(site.resume("a", Resume::new()).await, "delete that run");
             site.with(async |store| run(&store, "b").delete().await).await?;

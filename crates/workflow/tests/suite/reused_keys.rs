@@ -108,7 +108,8 @@ fn a_start_does_not_vanish_with_a_run_that_is_still_being_deleted() {
 
 /// A key that the first node calls over the network.
 async fn remote_key(site: &Site) -> &'static str {
-    site.world.run_for(10 * SECOND).await;
+    // Replicas and leaders move to their places.
+    site.world.run_for(25 * SECOND).await;
     for key in ["a", "b", "c", "d", "e", "f"] {
         if site.leader_of(key).await != "n1" {
             return key;

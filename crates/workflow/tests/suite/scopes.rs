@@ -1,7 +1,5 @@
 //! Scopes nest, directly and through `async` blocks. A journal from below version 4 of the store keeps its names.
 
-use std::sync::Arc;
-
 use std::future::ready;
 
 use futures_util::FutureExt;
@@ -67,18 +65,11 @@ fn any_three_constructs_nest() {
 fn an_older_journal_keeps_its_names_and_is_not_cancelled() {
     let program = || declared(&Ran::default(), layered, defaults);
     let runs = [("a", 112, "s/wait"), ("b", 21, "wait"), ("c", 23, "wait"), ("d", 1612, "s/s/wait")];
+    // Each run was started with its layers, and cancelled.
     from_version(
         (3, "scopes"),
         |_| program(),
         move |site, _| async move {
-            for (key, layers, _) in runs {
-                site.begin(key, layers).await;
-                site.cancel(key).await;
-            }
-            Ok(())
-        },
-        move |site, _| async move {
-            site.raise_version(program()).await;
             for (key, _, name) in runs {
                 site.result(key).await?;
                 assert_eq!(names(&site, key).await, [name]);
@@ -108,10 +99,10 @@ fn an_undo_action_that_is_a_scope_runs_after_a_cancellation_in_any_journal() {
         site.begin("a", 0).await;
         check(&site).await
     });
+    // The run `a` has just started.
     from_version(
         (3, "undo-in-scope"),
         |ran| declared(ran, order, defaults),
-        begin,
         async |site, _| check(&site).await,
     );
 }
@@ -128,10 +119,10 @@ fn an_uncancellable_saga_decides_as_the_release_that_may_have_written_its_journa
         assert_eq!(site.result("a").await?, stands);
         Ok(())
     }
+    // The run `a` has just started.
     from_version(
         (3, "uncancellable-saga"),
         |ran| declared(ran, order, defaults),
-        begin,
         async |site, _| check(&site, "false").await,
     );
     on_strict(order, defaults, async |site, _| {
@@ -183,10 +174,4 @@ fn maps_are_numbered_in_their_scope_whichever_branches_a_select_polls() {
         assert_eq!(names(&site, "a").await, ["a/m[0]/1", "b/m[0]/2", "a/m#2[0]/3", "inside", "m#2[0]/5"]);
         Ok(())
     });
-}
-
-async fn begin(site: Arc<Site>, _: Ran) -> sim::Result {
-    site.begin("a", 0).await;
-    site.after(1, "a").await;
-    Ok(())
 }

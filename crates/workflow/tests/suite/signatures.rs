@@ -8,9 +8,8 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use workflow::{Failure, Kind, Retry, Workflow};
 
-use super::builds::Build;
+use super::builds::{Build, on_build};
 use super::flows::{self, CounterMethods as _, counter, run};
-use super::versions::at_version;
 
 /// The server counts in `u64`.
 #[derive(Default, Serialize, Deserialize, Wire)]
@@ -34,25 +33,23 @@ async fn add(wf: Workflow, counters: Durable<Counter>) -> Result<String, Failure
 
 #[test]
 fn calls_keep_their_values_as_transactions_and_as_messages() {
-    for version in [3, 4] {
-        let build: Build = Arc::new(|app| {
-            app.serve("counters", durable::Kind::<flows::Counter>::default())?;
-            let counters = app.kind("counters");
-            workflow::names::Flow::named("flows")
-                .declare(&app.member, Kind::new(move |wf, _: u64| add(wf, counters.clone())))?;
+    let build: Build = Arc::new(|app| {
+        app.serve("counters", durable::Kind::<flows::Counter>::default())?;
+        let counters = app.kind("counters");
+        workflow::names::Flow::named("flows")
+            .declare(&app.member, Kind::new(move |wf, _: u64| add(wf, counters.clone())))?;
+        Ok(())
+    });
+    on_build(1, build, async |site| {
+        site.with(async |store| {
+            // The first call is a transaction. The key is busy for the others.
+            let results = join_all(["a", "b", "c"].map(|key| run(&store, key).execute(&0))).await;
+            let mut sums = results.into_iter().collect::<Result<Vec<_>, _>>()?;
+            sums.sort();
+            assert_eq!(sums, ["3", "6", "9"]);
+            assert_eq!(counter(&store, "busy").add(0).await?, 9);
             Ok(())
-        });
-        at_version(version, build, async |site| {
-            site.with(async |store| {
-                // The first call is a transaction. The key is busy for the others.
-                let results = join_all(["a", "b", "c"].map(|key| run(&store, key).execute(&0))).await;
-                let mut sums = results.into_iter().collect::<Result<Vec<_>, _>>()?;
-                sums.sort();
-                assert_eq!(sums, ["3", "6", "9"]);
-                assert_eq!(counter(&store, "busy").add(0).await?, 9);
-                Ok(())
-            })
-            .await
-        });
-    }
+        })
+        .await
+    });
 }

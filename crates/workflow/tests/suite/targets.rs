@@ -55,17 +55,11 @@ fn values_that_have_changed_places_pause_a_loop() {
 fn the_marks_of_version_3_fit_after_an_upgrade() {
     let program = || declared(&Ran::default(), flipping, |kind| kind.build_id("one"));
     let keys = ["call", "elements", "tuple", "list", "start", "send"];
+    // Each run has just started, with its position as its input.
     from_version(
         (3, "marks"),
         |_| program(),
         move |site, _| async move {
-            for (case, key) in (0..).zip(keys) {
-                site.begin(key, case).await;
-            }
-            Ok(())
-        },
-        move |site, _| async move {
-            site.raise_version(program()).await;
             for key in keys {
                 let summary = site.after(30, key).await;
                 assert_eq!((summary.status, summary.warning), (Status::Completed, None));

@@ -13,7 +13,6 @@ use workflow::{Kind, Resume, Status, Workflow, Workflows};
 use super::builds::{Build, Site, on_build, shards, through_a_backup};
 use super::flows::{Outcome, flows, listed, pass, run};
 use super::one_seed::in_a_world;
-use super::versions::at_version;
 
 /// Has a run's key once for each payment that stands.
 #[derive(Default, Serialize, Deserialize, Wire)]
@@ -407,34 +406,20 @@ fn the_calls_of_runs_that_were_deleted_during_an_outage_do_not_run_after_it() {
     }
 }
 
-#[test]
-fn below_version_4_every_call_is_a_transaction() {
-    at_version(3, payouts(), async |site| {
-        order_all(&site, Order::Start(SLOW), 3).await;
-        assert_eq!(inbox(&site).await, 0);
-        order_all(&site, Order::Cancel, 30).await;
-        assert_eq!(paid(&site).await.len(), 1);
-        Ok(())
-    });
-}
-
 /// Release 0.1.4 wrote the backup with this program. `first` has paid. The calls of `waiting`, `cancelled`, `terminated` and
 /// `deleted` wait behind a failing `audit`.
 #[test]
 fn the_calls_that_release_0_1_4_has_sent_take_effect_only_for_runs_that_go_on() {
-    for is_held in [true, false] {
-        in_a_world(move |world| async move {
-            let backup = include_bytes!("../golden/sent-calls-0.1.4.backup").to_vec();
-            let settings = shards(2).hold_version(is_held);
-            let site = Site::start(&world, 1, (payouts(), settings), Some(backup.into())).await?;
-            assert_eq!(site.after(10, "cancelled").await.status, Status::Cancelled);
-            assert_eq!(paid(&site).await, ["first", "waiting"]);
-            site.with(async |store| run(&store, "terminated").resume().await).await?;
-            site.result("terminated").await?;
-            assert_eq!(paid(&site).await, ["first", "terminated", "waiting"]);
-            Ok(())
-        });
-    }
+    in_a_world(move |world| async move {
+        let backup = include_bytes!("../golden/sent-calls-0.1.4.backup").to_vec();
+        let site = Site::start(&world, 1, (payouts(), shards(2)), Some(backup.into())).await?;
+        assert_eq!(site.after(10, "cancelled").await.status, Status::Cancelled);
+        assert_eq!(paid(&site).await, ["first", "waiting"]);
+        site.with(async |store| run(&store, "terminated").resume().await).await?;
+        site.result("terminated").await?;
+        assert_eq!(paid(&site).await, ["first", "terminated", "waiting"]);
+        Ok(())
+    });
 }
 
 /// Each run is cancelled, or terminated and resumed, at about the time of its call.

@@ -114,17 +114,13 @@ impl Link {
     }
 
     async fn begin_as(&self, offer: &Offer, claim: u64, trial: Option<Trial>) -> Result<Permission, Error> {
-        let run = self.run(offer);
         let begin = BeginTask { offer: offer.clone(), claim, worker: self.name.clone(), trial };
-        match run.call(BeginAttempt(begin.clone())).await {
-            Ok((Permission::Granted(assignment), details)) => {
-                Ok(Permission::Granted(Assignment { details, ..assignment }))
+        Ok(match self.run(offer).call(BeginAttempt(begin)).await? {
+            (Permission::Granted(assignment), details) => {
+                Permission::Granted(Assignment { details, ..assignment })
             }
-            Ok((permission, _)) => Ok(permission),
-            // Its leader is of release 0.1.5.
-            Err(durable::Error::Invalid { .. }) => Ok(run.call(begin).await?),
-            Err(error) => Err(error.into()),
-        }
+            (permission, _) => permission,
+        })
     }
 
     /// Adds a large input and the checkpoint to an assignment. `None` if its run has given the attempt up meanwhile.
@@ -160,7 +156,7 @@ impl Link {
         let mut number = assignment.first_value + first;
         let mut demand = Demand::Current;
         while !values.is_empty() && demand == Demand::Current {
-            let count = if assignment.details.is_some() { fitting(offer, values) } else { 1 };
+            let count = fitting(offer, values);
             let update = match &values[..count] {
                 [value] => Update::Value(number, value.clone()),
                 batch => Update::Values(number, batch.to_vec()),
@@ -191,11 +187,12 @@ impl Link {
     ) -> Result<(), Error> {
         let began_ms = outcome.map_or(0, |(assignment, _)| assignment.began_ms);
         let outcome = match outcome {
-            Some((assignment, Ok(value))) => match assignment.check_result(value) {
-                Err(failure) => TaskOutcome::Failed(failure.clone(), failure.again),
-                Ok(()) if value.is_large() => self.upload(offer, assignment, value).await?,
-                Ok(()) => TaskOutcome::Succeeded(assignment.idempotency_key, value.clone()),
-            },
+            Some((assignment, Ok(value))) if value.is_large() => {
+                self.upload(offer, assignment, value).await?
+            }
+            Some((assignment, Ok(value))) => {
+                TaskOutcome::Succeeded(assignment.idempotency_key, value.clone())
+            }
             Some((_, Err(failure))) => TaskOutcome::Failed(failure.clone(), failure.again),
             None => TaskOutcome::Returned,
         };
@@ -274,7 +271,7 @@ impl Link {
 }
 
 impl Assignment {
-    /// Below version 5 of the store, a result must fit into one turn.
+    /// An HTTP token from before release 0.1.6 has no details, and its result must fit into one turn.
     pub fn check_result(&self, result: &Payload) -> Result<(), Failure> {
         if self.details.is_some() { Ok(()) } else { result.check().map_err(unusable_result) }
     }

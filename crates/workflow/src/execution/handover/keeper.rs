@@ -90,7 +90,7 @@ struct Dismiss {
 #[derive(Debug, Serialize, Deserialize)]
 struct StopThread(u64);
 
-/// Asks a node for its process. It needs version 5 of the store.
+/// Asks a node for its process.
 #[derive(Debug, Serialize, Deserialize)]
 struct Identify;
 

@@ -18,7 +18,7 @@ use crate::format::wire::{
     Probe, Probed, ResumeInDetail, ReviewHolds, RunEnded, Signal, Start,
 };
 use crate::queue::Grant;
-use crate::server::resumes::{self, ResumeReply};
+use crate::server::resumes;
 use crate::server::schedule::{self, overlap};
 use crate::server::stopping::{self, CHECK_PAUSE_MAX};
 use crate::server::{
@@ -164,11 +164,11 @@ impl HandleCast<Control> for Server {
 impl HandleCall<Resume> for Server {
     async fn call(
         &mut self,
-        choices: Resume,
+        _: Resume,
         reply: ReplyTo<Result<Resumed, Error>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
-        resumes::resume_or_hold(self, choices, ResumeReply::Plain(reply), cx).await
+        answer(reply, Err(Error::old_client()), cx)
     }
 }
 
@@ -183,7 +183,7 @@ impl HandleCall<ResumeInDetail> for Server {
             let plan = resumes::resume_as_child(self, &choices.dry_run(), cx).await;
             return reply.send(plan.and_then(|resumed| resumed.to_payload()));
         }
-        resumes::resume_or_hold(self, choices, ResumeReply::Detailed(reply), cx).await
+        resumes::resume_or_hold(self, choices, reply, cx).await
     }
 }
 

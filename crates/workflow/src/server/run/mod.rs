@@ -83,7 +83,7 @@ pub(crate) struct Server {
     pub(super) held_resume: HeldResume,
 }
 
-/// The parts that few runs have. They need version 3 of the store.
+/// The parts that few runs have.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Extras {
@@ -127,10 +127,9 @@ pub(super) struct Extras {
     pub(super) stopping: StoppingAttempts,
     #[serde(skip_serializing_if = "StoredView::is_empty")]
     pub(super) view: StoredView,
-    /// They outlast a restart and the end of the run, and need version 5 of the store.
+    /// They outlast a restart and the end of the run.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) unreported: Unreported,
-    /// They need version 5 too.
     #[serde(skip_serializing_if = "Checkpoints::is_absent")]
     pub(super) checkpoints: Checkpoints,
 }
@@ -339,7 +338,7 @@ impl Extras {
     }
 }
 
-/// A store of version 1 may have a schedule without field names, which ends before the fields of version 3.
+/// A schedule may have been stored without field names at version 1 of the store. It then ends before these fields.
 fn if_named<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {

@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use durable::{Schedule, Store};
 use netkernel::host;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use sim::{SECOND, World};
 use workflow::{Entry, KIND_PREFIX, Overlap, Run, Status, Summary, Workflows};
 
@@ -39,7 +39,7 @@ pub(super) struct Case {
 }
 
 /// What ends when the run is deleted.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 pub(super) struct Life {
     run_key: String,
     /// How often it was attended.

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use workflow::Status;
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Deserialize)]
 pub(super) struct Ledger {
     pub(super) events: Vec<Event>,
     /// The latest belief of the run's function under the empty label, and of each child under its own.
@@ -15,7 +15,7 @@ pub(super) struct Ledger {
     pub(super) sagas: BTreeMap<String, BTreeSet<String>>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 pub(super) enum Event {
     /// A label and its receipt, for a request with a new idempotency key.
     Effect(String, Receipt),
@@ -39,7 +39,7 @@ pub(super) enum Event {
 pub(super) type Receipt = usize;
 
 /// What the dry run of a resume has listed, without scopes.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 pub(super) struct Plan {
     pub(super) from: Status,
     pub(super) repeated: Vec<String>,
@@ -47,7 +47,7 @@ pub(super) struct Plan {
 }
 
 /// What one execution of a function has seen, by label.
-#[derive(Debug, Default, Clone, Serialize, Deserialize)]
+#[derive(Debug, Default, Clone, Deserialize)]
 pub(super) struct Belief {
     pub(super) begun: BTreeSet<String>,
     /// The effects that it has gone on with. Only a step or a signal has a receipt.

@@ -31,8 +31,8 @@ struct Class {
     specials: &'static [Leaf],
     /// The code of each life of the node: `A` is the old build, and `B` the new one.
     builds: &'static str,
-    /// The store is held there. Two of three seeds raise its version when the node restarts.
-    begins_at_version_3: bool,
+    /// Every second operated program rewords its failures.
+    rewords_failures: bool,
     /// Two of three steps are tasks, on a worker inside the node.
     has_tasks: bool,
     operating: Operating,
@@ -54,7 +54,7 @@ enum Operating {
 impl Class {
     /// Gives each class other programs for one seed.
     fn salt(self) -> u64 {
-        let text = format!("{:?}", (self.specials, self.builds, self.cancels, self.begins_at_version_3));
+        let text = format!("{:?}", (self.specials, self.builds, self.cancels, self.rewords_failures));
         text.bytes().fold(0, |salt: u64, byte| salt.wrapping_mul(257).wrapping_add(byte.into()))
     }
 }
@@ -70,7 +70,7 @@ const ORDINARY: Class = Class {
     },
     specials: &[Select, Gather, WideJoin, Budget, Rotate, Sorted, DroppedChild],
     builds: "AAA",
-    begins_at_version_3: false,
+    rewords_failures: false,
     has_tasks: false,
     operating: Operating::Never,
     cancels: false,
@@ -228,20 +228,14 @@ fn operated_sagas_of_pairs_are_resumed_without_a_question() {
     });
 }
 
-#[test]
-fn operated_programs_are_right_with_the_journals_of_version_3() {
-    let grammar = Grammar { has_items_in_blocks: true, ..OPERATED.grammar };
-    check(Class { grammar, specials: &[Switched], begins_at_version_3: true, ..OPERATED });
-}
-
 #[tier::slow]
 #[test]
 fn frozen_programs_of_version_3_are_right_after_an_upgrade() {
     let grammar = Grammar { has_items_in_blocks: true, ..OPERATED.grammar };
     for seed in 0..3 {
-        check_frozen(Class { begins_at_version_3: true, ..ORDINARY }, "ordinary", seed);
+        check_frozen(ORDINARY, "ordinary", seed);
         check_frozen(
-            Class { grammar, specials: &[Switched], begins_at_version_3: true, figures: &[], ..OPERATED },
+            Class { grammar, specials: &[Switched], rewords_failures: true, figures: &[], ..OPERATED },
             "operated",
             seed,
         );

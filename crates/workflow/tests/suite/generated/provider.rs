@@ -40,7 +40,7 @@ pub(super) struct Customer {
     pub(super) life: u64,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Deserialize)]
 pub(super) struct Account {
     pub(super) ledger: Ledger,
     /// The key of the run. Further runs of its schedule do nothing.
@@ -98,11 +98,6 @@ impl Customer {
 }
 
 impl Provider {
-    pub(super) fn save(&self) -> serde_json::Value {
-        let (accounts, answers) = (self.accounts.lock().unwrap(), self.answers.lock().unwrap());
-        serde_json::to_value((Vec::from_iter(&*accounts), &*answers)).unwrap()
-    }
-
     pub(super) fn load(saved: &serde_json::Value) -> Self {
         let (accounts, answers) = <(Vec<(Customer, Account)>, _)>::deserialize(saved).unwrap();
         Self { accounts: Mutex::new(BTreeMap::from_iter(accounts)), answers: Mutex::new(answers) }

@@ -16,7 +16,7 @@ use super::operator::Tenant;
 use super::program::Program;
 use super::provider::{BOOKS, Customer, ERRANDS, MAILBOXES, Provider, REQUESTS, errand, mailbox, ms, worker};
 use super::{Class, Operating};
-use crate::builds::{Build, Site, empty_backup, shards};
+use crate::builds::{Build, Site, shards};
 use crate::frozen::Frozen;
 use crate::one_seed::in_a_world;
 
@@ -50,9 +50,7 @@ async fn simulate(world: World, class: Class) -> sim::Result {
     let programs = programs(class, class.tenants * runs_a_tenant, &mut random);
     let provider = Arc::<Provider>::default();
     let mut builds = class.builds.chars().map(|letter| build(letter, class, &programs, &provider));
-    let settings = shards(1).hold_version(class.begins_at_version_3);
-    let backup = class.begins_at_version_3.then(|| empty_backup(3).into());
-    let site = Site::start(&world, 1, (builds.next().unwrap(), settings), backup).await?;
+    let site = Site::start(&world, 1, (builds.next().unwrap(), shards(1)), None).await?;
     let store = site.with(async |store| store).await;
     let tenants = tenants(&world, &store, class, (&programs, &provider), &mut random);
     operate(&site, class, tenants, builds, random).await
@@ -61,8 +59,6 @@ async fn simulate(world: World, class: Class) -> sim::Result {
 /// Checks the [frozen](crate::frozen) runs that a seed of this class has begun at version 3. The grammar must still draw their programs.
 pub(super) fn check_frozen(class: Class, name: &str, seed: u64) {
     let name = format!("3-generated-{name}-{seed}");
-    let written = name.clone();
-    in_a_world(move |world| write_frozen(world, class, written.clone(), seed));
     in_a_world(move |world| {
         let frozen = Frozen::<(serde_json::Value, Vec<Vec<Life>>, Vec<String>)>::read(&name);
         async move {
@@ -75,10 +71,11 @@ pub(super) fn check_frozen(class: Class, name: &str, seed: u64) {
                 "the grammar has changed"
             );
             let provider = Arc::new(Provider::load(provider));
-            let mut builds = class.builds.chars().map(|letter| build(letter, class, &programs, &provider));
+            // The end of the frozen node counts as one kill. After three, a step that hangs would be held back.
+            let mut builds =
+                class.builds.chars().skip(1).map(|letter| build(letter, class, &programs, &provider));
             let site = frozen.restore(&world, builds.next().unwrap()).await?;
             let store = site.with(async |store| store).await;
-            let class = Class { begins_at_version_3: false, ..class };
             let mut tenants = tenants(&world, &store, class, (&programs, &provider), &mut random);
             for (tenant, lives) in tenants.iter_mut().zip(lives) {
                 tenant.take_over(lives);
@@ -86,25 +83,6 @@ pub(super) fn check_frozen(class: Class, name: &str, seed: u64) {
             operate(&site, class, tenants, builds, random).await
         }
     });
-}
-
-async fn write_frozen(world: World, class: Class, name: String, seed: u64) -> sim::Result {
-    let mut random = Random::new(seed);
-    let programs = programs(class, class.tenants * 4, &mut random);
-    let provider = Arc::<Provider>::default();
-    let site = Site::held_at(3, &world, 1, build('A', class, &programs, &provider)).await?;
-    let store = site.with(async |store| store).await;
-    let mut tenants = tenants(&world, &store, class, (&programs, &provider), &mut random);
-    for _ in 0..=seed % 3 * 2 {
-        let attend =
-            async move |_| try_join_all(tenants.iter_mut().map(Tenant::attend)).await.map(|_| tenants);
-        tenants = site.with(attend).await?;
-        world.run_for(SECOND).await;
-    }
-    let lives = Vec::from_iter(tenants.iter().map(Tenant::lives));
-    let texts = Vec::from_iter(programs.iter().map(ToString::to_string));
-    site.freeze(&name, || (provider.save(), lives, texts)).await;
-    Ok(())
 }
 
 /// Restarts the node with each of `builds`, and judges the runs until all are at rest.
@@ -116,28 +94,22 @@ async fn operate(
     mut random: Random,
 ) -> sim::Result {
     let world = &site.world;
-    let raised_at = [5, 2, u64::MAX][usize::try_from(world.seed() % 3)?];
     for figure in class.figures {
         world.sometimes(false, figure);
     }
     for second in 0..=SECONDS_MAX {
         if let Some(build) = (second % 3 == 2).then(|| builds.next()).flatten() {
-            let is_held = class.begins_at_version_3 && second < raised_at;
             for tenant in &tenants {
-                tenant.note(if is_held { "kill the node, and stay at version 3" } else { "kill the node" });
+                tenant.note("kill the node");
             }
-            site.prepare(build, |settings| settings.hold_version(is_held));
+            site.prepare(build, |same| same);
             world.kill("n1");
             world.restart("n1");
             world.run_for(SECOND).await;
         }
-        let awaits_upgrade = class.begins_at_version_3 && (second..SECONDS_MAX).contains(&raised_at);
         let tick = move |store: Store| async move {
             store.ready(30 * SECOND).await?;
-            try_join_all(
-                tenants.iter_mut().map(|tenant| tenant.tick(&store, second == SECONDS_MAX, awaits_upgrade)),
-            )
-            .await?;
+            try_join_all(tenants.iter_mut().map(|tenant| tenant.tick(&store, second == SECONDS_MAX))).await?;
             sim::Result::Ok(tenants)
         };
         tenants = site.with(tick).await?;
@@ -159,7 +131,7 @@ async fn operate(
 fn programs(class: Class, count: usize, random: &mut Random) -> Vec<Arc<Program>> {
     let program = |number: usize| {
         if class.operating != Operating::Never {
-            let rewords_failures = class.begins_at_version_3 && number.is_multiple_of(2);
+            let rewords_failures = class.rewords_failures && number.is_multiple_of(2);
             return Program { rewords_failures, ..class.grammar.fallible(random.bits(), class.specials) };
         }
         let special = class.specials[number % class.specials.len()];

@@ -47,21 +47,6 @@ impl Tenant {
         Self { prefix, operators, random, plans_repair, repair: None }
     }
 
-    /// Starts the runs, or sends their signals. It gives no command.
-    pub(crate) async fn attend(&mut self) -> sim::Result {
-        for operator in &mut self.operators {
-            match std::mem::replace(&mut operator.state, State::Watching) {
-                State::Unstarted => operator.case.start().await?,
-                _ => operator.case.attend().await,
-            }
-        }
-        Ok(())
-    }
-
-    pub(crate) fn lives(&self) -> Vec<Life> {
-        self.operators.iter().map(|operator| operator.case.life.clone()).collect()
-    }
-
     /// Watches runs that have already started.
     pub(crate) fn take_over(&mut self, lives: &[Life]) {
         for (operator, life) in self.operators.iter_mut().zip(lives) {
@@ -88,7 +73,7 @@ impl Tenant {
     }
 
     /// One second's work. A bulk repair waits for an upgrade, which would change the answers of its dry runs.
-    pub(crate) async fn tick(&mut self, store: &Store, is_last: bool, awaits_upgrade: bool) -> sim::Result {
+    pub(crate) async fn tick(&mut self, store: &Store, is_last: bool) -> sim::Result {
         for operator in &mut self.operators {
             operator.case.store = store.clone();
         }
@@ -99,7 +84,7 @@ impl Tenant {
         let Operator { class, case, .. } = &self.operators[0];
         let is_young =
             case.customer.life == 0 && case.life.age < 5 && self.operators[0].state == State::Watching;
-        if self.plans_repair && !awaits_upgrade && self.is_at_rest() {
+        if self.plans_repair && self.is_at_rest() {
             self.plans_repair = false;
             self.begin_repair().await?;
         } else if class.operating != Operating::Never && is_young && self.random.one_in(25) {
