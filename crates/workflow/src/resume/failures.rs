@@ -293,7 +293,10 @@ impl<'f> Search<'f> {
                     || (is_timeout && next.entry.sort.is_effect())
             });
             let has_raced_undone = || facts.all().any(|other| other.is_undone && other.has_raced(last));
+            // If its race begins again, a failure that stays would win it.
+            let races_again = is_operation && last.is_dropped() && self.found.retried.contains(&last.end);
             return Ok(!has_gone_on
+                || races_again
                 || (is_operation && last.is_undone)
                 || (is_timeout && has_raced_undone()));
         };
