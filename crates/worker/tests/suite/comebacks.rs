@@ -7,7 +7,7 @@ use workflow::{Limits, Retry, Status, Workflow};
 use super::site::*;
 
 /// The first attempt of `a` takes 40 s on a worker that is cut off, and counts as lost.
-pub(super) async fn lose_first_attempt(site: &Site, worker: fn() -> Worker) {
+async fn lose_first_attempt(site: &Site, worker: fn() -> Worker) {
     site.add_worker(worker).await;
     site.begin("a", 40).await;
     site.pass(1).await;
@@ -16,7 +16,7 @@ pub(super) async fn lose_first_attempt(site: &Site, worker: fn() -> Worker) {
 }
 
 /// It emits 1 before its work, and 2 after.
-pub(super) fn reporting() -> Worker {
+fn reporting() -> Worker {
     Worker::new().slots(4).task(WORK, async |seconds, attempt: Attempt| {
         attempt.emit(&1).await?;
         let result = sleep(seconds, attempt.clone()).await;

@@ -129,14 +129,10 @@ fn simulate(nodes: usize, build: &'static str, app: Arc<dyn Fn() -> App + Send +
             world.set_limit("bytes of a value that is not read back", 1);
             BUILD.set(build);
             let nodes = world.start(nodes, move |builder: Builder| {
-                let is_held = BUILD.get() == "at version 4";
-                if is_held {
-                    super::versions::create_store_of_version_4();
-                }
                 if BUILD.get() == "from version 4" {
                     super::versions::restore_frozen();
                 }
-                let starting = app().start(builder.hold_store_version(is_held));
+                let starting = app().start(builder);
                 async { Ok(starting.await?) }
             });
             let nodes = nodes.await?;
