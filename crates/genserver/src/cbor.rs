@@ -5,8 +5,6 @@
 use bytes::Bytes;
 use values::body::Purpose;
 use values::cbor::{Error, Form, Ignored, encode_as};
-#[doc(hidden)]
-pub use values::cbor::{decode_exact, encode};
 use values::signature::read;
 
 use crate::message::Wire;

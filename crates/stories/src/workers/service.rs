@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use clusterluck::app::prelude::*;
 use clusterluck::durable::Value;
-use clusterluck::genserver::cbor;
 use clusterluck::host;
 use clusterluck::sim::SECOND;
 use clusterluck::worker::{self, Task, Worker};
 use clusterluck::workflow::{BlockingStep, Operation, Retry};
 use sim::Machine;
+use values::cbor;
 
 use super::check::{Attempt, DISCARD, PER_TENANT, PERMITS, RENDER, SLOTS, tenant};
 use super::load::Load;

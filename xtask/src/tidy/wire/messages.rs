@@ -149,7 +149,7 @@ const ALSO: &[(&str, &str, &str)] = &[
     ("shards", "Logged", "FORMAT"),
     ("shards", "Label", "FORMAT"),
     ("shards", "Uploaded", "FORMAT"),
-    ("shards", "Meta", "CURRENT_FORMAT"),
+    ("shards", "Meta", "META_FORMAT"),
     ("durable", "Operation", "PROTOCOL"),
     ("durable", "Reply", "PROTOCOL"),
     ("durable", "Changes", "PROTOCOL"),
