@@ -26,7 +26,7 @@ pub(super) fn run(root: &Path, only: &str) -> Result<Verdict> {
             .and_then(|figures| open_two_of_three(&released, &today, &folder).map(|()| figures));
         match checked {
             Ok((kills, took)) => {
-                opened.push(format!("{} in {took:.1?} after {kills} kills", release.version))
+                opened.push(format!("{} in {took:.1?} after {kills} kills", release.version));
             }
             Err(error) => {
                 return Ok(Verdict::Failed(format!(

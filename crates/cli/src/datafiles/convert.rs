@@ -81,7 +81,7 @@ impl Converter {
         let may_be_whole = !shape.is_flattened()
             || (record.columns.len() == 1 && member(&shape.first_fields, VALUE).is_none());
         if let Some(whole) = whole_value(&record.columns, of).filter(|_| may_be_whole) {
-            let part = self.part(whole, Tree::Text(VALUE.to_owned()), &shape.structure);
+            let part = self.part(whole, &Tree::Text(VALUE.to_owned()), &shape.structure);
             let part = part.map_err(|reason| vec![fault(whole, reason)])?;
             return Ok(Draft { line, parts: vec![part], form: Form::Whole, gaps: Gaps::Null });
         }
@@ -93,7 +93,7 @@ impl Converter {
             let own = own.filter(|own| record.columns.iter().all(|other| *other.name != **own));
             let part = self
                 .field(own.unwrap_or(&column.name), &column.cell, of, Place::Column)
-                .and_then(|field| field.map(|(name, of)| self.part(column, name, of)).transpose());
+                .and_then(|field| field.map(|(name, of)| self.part(column, &name, of)).transpose());
             match part {
                 Ok(Some(part)) if record.columns.len() > 1 && !seen.insert(part.name.clone()) => {
                     faults.push(fault(column, "the row has this field twice".to_owned()));
@@ -168,7 +168,7 @@ impl Converter {
     fn part(
         &mut self,
         Column { name: column, cell }: &Column,
-        name: Tree,
+        name: &Tree,
         of: &Structure,
     ) -> Result<Part, String> {
         let part = |value, doubt| Part {

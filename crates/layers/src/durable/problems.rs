@@ -230,7 +230,7 @@ const DAMAGED: &str = "do not delete its folder `durable`, which may have the on
 const STALLED: &str =
     "check the volume; the node hands over the shards that it leads, and resumes when its disk answers";
 const DIFFER: &str = "nothing was deleted: stop the nodes and copy their data directories, check their memory and disks, and restore a backup";
-const OLD_MEMBERS: &str = "restart them with this release, and without `--hold-store-version`; a shard serves while its old or its new replicas are a quorum: see Upgrading in the guide";
+pub(super) const OLD_MEMBERS: &str = "restart them with this release, and without `--hold-store-version`; a shard serves while its old or its new replicas are a quorum: see Upgrading in the guide";
 const DISK_LOW: &str = "all calls still work: free space, enlarge the volume, or delete keys";
 const DISK_FULL: &str = "reads and deletes still work: free space, enlarge the volume, or delete keys; never delete files of the folder `durable`";
 const IN_DOUBT: &str = "this ends when all other replicas of these shards have answered, so start them; if one is permanently lost or a majority stays in doubt, keep the files and see `clusterluck durable recover`";

@@ -4,7 +4,7 @@ use control::{Dataset, Finding, NodeStatus, ReplicaSet, ReplicaState, Replicatio
 use durable::{Part, Problem, STORE_VERSION, ShardStatus, Status};
 use netkernel::NodeId;
 
-use super::problems::finding;
+use super::problems::{OLD_MEMBERS, finding};
 
 pub(super) const SUBJECT: &str = "the durable store";
 
@@ -42,7 +42,10 @@ pub(super) fn open(store: &Status, is_retried: bool, status: &mut NodeStatus) {
     };
     if let Some(shards) = numbers(|shard| shard.leader.is_none()) {
         let problem = format!("has no leader for {shards}");
-        status.findings.push(Finding::new("no-leader", Severity::Fault, SUBJECT, problem, NO_LEADER));
+        // The replicas of old members are not lost, and a recovery without them would lose their writes.
+        let has_old = store.problems.iter().any(|problem| matches!(problem, Problem::OldMembers { .. }));
+        let advice = if has_old { OLD_MEMBERS } else { NO_LEADER };
+        status.findings.push(Finding::new("no-leader", Severity::Fault, SUBJECT, problem, advice));
     }
     if let Some(shards) = numbers(|shard| shard.leader.is_some() && !shard.is_serving) {
         let problem = format!("does not accept calls yet for {shards}");

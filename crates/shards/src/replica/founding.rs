@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use netkernel::NodeId;
 
-use super::peers::Standing;
+use super::peers::{Standing, too_old};
 use super::replicas::Hosting;
 use super::{Node, configuration};
 use crate::disk::{Broken, Head};
@@ -49,12 +49,13 @@ pub(super) async fn found_or_join(node: &Arc<Node>) -> Result<(), Broken> {
 
 /// Why this node has no store.
 pub(super) fn problems(node: &Node) -> Vec<Problem> {
-    if let Some(member) = possible_host(node) {
+    if let Some(member) = possible_host(node).filter(|member| !locked(&node.peers).old().contains(member)) {
         return vec![Problem::StoreUnknown { node: member }];
     }
     let mut problems = vec![Problem::NotFounded { reason: waits_for(node) }];
     let members = node.context.topology.members();
-    if members.len() > 1 {
+    // An old member does not say whether it is the founder.
+    if members.len() > 1 && locked(&node.peers).old().is_empty() {
         let reason = founder_mistake(node).or_else(|| missing_members(node, &members));
         problems.extend(reason.map(|reason| Problem::NoFounder { reason }));
     }
@@ -79,7 +80,8 @@ fn obstacle(node: &Node) -> Option<String> {
     let has_met_seeds = node.context.topology.has_met_seeds();
     let members = node.context.topology.members();
     let possible_host = possible_host(node);
-    if let Some(mistake) = founder_mistake(node).or_else(|| missing_members(node, &members)) {
+    let old = locked(&node.peers).old().first().map(too_old);
+    if let Some(mistake) = old.or_else(|| founder_mistake(node)).or_else(|| missing_members(node, &members)) {
         Some(mistake)
     } else if !node.settings.is_founder {
         Some("this node waits for the founder, which must open the store".to_owned())

@@ -14,7 +14,7 @@ use netkernel::{NodeId, host};
 
 use super::Node;
 use super::doubt::is_quorum_damaged;
-use super::peers::Standing;
+use super::peers::{Standing, too_old};
 use crate::clock;
 use crate::error::Error;
 use crate::format::{
@@ -152,6 +152,7 @@ pub(super) fn hosts(node: &Node) -> Result<Vec<NodeId>, Error> {
             Some(Standing::Open(_) | Standing::Closed { has_files: false }) => {}
             // It answers only if its files are damaged.
             Some(Standing::Closed { has_files: true }) => hosts.push(member),
+            None if peers.old().contains(&member) => return Err(Error::unavailable(too_old(&member))),
             None => return Err(silent(&member)),
         }
     }

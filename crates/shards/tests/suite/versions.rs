@@ -67,6 +67,21 @@ fn no_old_member_takes_an_entry_of_a_new_leader() {
 }
 
 #[test]
+fn a_new_member_without_a_store_names_the_old_ones_and_calls_none_gone() {
+    in_a_world(|world| async move {
+        let mixed = Mixed::start(&world, Settings::default(), [OLD; 3]).await?;
+        world.lose_disk("n3");
+        mixed.restart("n3", THIS).await;
+        let problems = mixed.site.status("n3").await.problems;
+        let [Problem::OldMembers { .. }, Problem::NotFounded { reason }] = &problems[..] else {
+            panic!("{problems:?}")
+        };
+        assert!(reason.starts_with("`n1` has an older version of the store"), "{reason}");
+        Ok(())
+    });
+}
+
+#[test]
 fn an_upgrade_of_one_old_member_after_the_other_loses_no_write() {
     in_a_world(|world| async move {
         let mixed = Mixed::start(&world, Settings::default(), [OLD; 3]).await?;

@@ -129,6 +129,7 @@ impl Import {
         let method = self.method.clone().or_else(|| self.value_type.clone());
         let target = types::describe(session, &DescribeImport { kind: kind.clone(), key, method }).await?;
         let target = target.context(UNDECLARED)?;
+        ensure!(self.method.is_some() || target.written.is_some(), OLD_NODE);
         for (field, _) in &self.rows {
             check_collection(field, &target)?;
         }
@@ -169,7 +170,7 @@ impl Import {
                 "registers have no methods or collections"
             ),
             false => {
-                ensure!(self.value_type.is_none(), "--value-type is for registers: write `register:NAME`")
+                ensure!(self.value_type.is_none(), "--value-type is for registers: write `register:NAME`");
             }
         }
         Ok(())
@@ -290,6 +291,7 @@ async fn send(
     Ok((packed, types::execute(session, &batch).await?))
 }
 
+const OLD_NODE: &str = "a node of 0.1.6 has answered, which cannot check the rows: finish the upgrade, or import with the command line of 0.1.6";
 const NO_ID: &str = "--method needs --id, such as `--id fees-2030-01`: an import skips the calls that one with the same id has applied";
 const UNDECLARED: &str =
     "no node declares these registers: add them with `App::register`, or give --value-type";

@@ -121,7 +121,7 @@ impl<'a> Table<'a> {
         let mut entries = vec![(KEY.to_owned(), Exported::Text(key.to_owned()))];
         match (content, &mut self.layout) {
             (Content::Run(columns), _) => {
-                entries.extend(RUN_COLUMNS.map(str::to_owned).into_iter().zip(columns))
+                entries.extend(RUN_COLUMNS.map(str::to_owned).into_iter().zip(columns));
             }
             (Content::State(value, version), Some(layout)) => {
                 layout.entries(key, value, &mut entries)?;
@@ -190,15 +190,14 @@ impl Seen {
     /// tells it from a list. Those options hold for the whole column.
     fn add(&mut self, cell: &Exported) -> bool {
         match cell {
-            Exported::Null => return true,
             Exported::Json(_) => self.json = true,
             Exported::Text(text) if of_untyped_time(text).is_some() => {
-                (self.json, self.list_or_object) = (true, true)
+                (self.json, self.list_or_object) = (true, true);
             }
             Exported::Text(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => {
-                self.text_like_json = true
+                self.text_like_json = true;
             }
-            Exported::Text(_) => return true,
+            Exported::Null | Exported::Text(_) => return true,
         }
         self.list_or_object |= csv::quoted_text(cell).is_some_and(|text| text.starts_with(['[', '{']));
         !(self.list_or_object && self.json && self.text_like_json)
