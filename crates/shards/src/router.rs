@@ -126,14 +126,18 @@ impl Router {
     ///
     /// As for `store`.
     pub async fn shards(&self, deadline: std::time::Instant) -> Result<ShardMap, Error> {
-        let deadline = Instant::from_std(deadline);
+        let (deadline, mut cause) = (Instant::from_std(deadline), None);
         loop {
             if let Some(map) = &*locked(&self.map) {
                 return Ok(map.shards);
             }
             let error = self.refresh(MAP_AGE_AFTER_FAILURE, deadline).await;
+            // A request that the deadline has cut short says less than the answer before it.
+            if cause.is_none() || Instant::now() < deadline {
+                cause = error;
+            }
             if locked(&self.map).is_none() && !pause(PAUSE_MAX, deadline).await {
-                return Err(error.unwrap_or_else(|| Error::unavailable("no member has answered")));
+                return Err(cause.unwrap_or_else(|| Error::unavailable("no member has answered")));
             }
         }
     }
