@@ -105,7 +105,7 @@ impl Builder {
         })
     }
 
-    #[cfg(feature = "durable")]
+    #[cfg(all(feature = "durable", any(feature = "service", feature = "sim")))]
     pub(crate) fn founded_by(mut self, founder: &str) -> Self {
         self.founder = Some(founder.to_owned());
         self

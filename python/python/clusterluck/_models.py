@@ -90,7 +90,7 @@ def keys(of: Any, name: str) -> list[str]:
 
 
 def _read_keys(of: Any, name: str) -> list[str]:
-    """The keys that a field is read from. pydantic ignores the name of a field with an alias, unless its model allows that."""
+    """The keys that a field is read from. pydantic ignores an aliased field's name, unless its model allows it."""
     if not _types.is_model(of) or not of.model_config.get("validate_by_alias", True):
         return [name]
     alias = of.model_fields[name].validation_alias

@@ -31,7 +31,7 @@ pub(crate) async fn slow_store(place: &Place) -> PathBuf {
     let node = place.node("n1", &["--durable", "n1", "--data-dir", folder]).await;
     node.signal(Signal::TERM);
     node.ended().await;
-    let pipe = place.path().join("durable/state.hashes");
+    let pipe = place.path().join("durable/state.rivals");
     assert!(Command::new("mkfifo").arg(&pipe).status().await.unwrap().success());
     pipe
 }
@@ -42,7 +42,10 @@ async fn probe_during_start(port: &str, pipe: PathBuf) {
     let (_probing, ended) = std::sync::mpsc::sync_channel::<()>(0);
     std::thread::spawn(move || {
         ended.recv().unwrap_err();
-        std::fs::write(pipe, "").unwrap();
+        // The node rejects the empty file, and opens its store again.
+        let moved = pipe.with_extension("moved");
+        std::fs::rename(pipe, &moved).unwrap();
+        std::fs::write(moved, "").unwrap();
     });
     eventually("it is live", async || {
         status_of(port, "/live").await.is_some_and(|line| line.contains("200"))

@@ -142,6 +142,9 @@ async fn a_node_whose_log_nobody_reads_goes_on_and_stops_in_good_order() {
     let mut command = started_by(&place, &["env"], "n1");
     command.env("CLUSTERLUCK_LOG", "trace");
     let (log, written) = std::io::pipe().unwrap();
+    let mut filler = written.try_clone().unwrap();
+    // It ends when the reader is dropped.
+    std::thread::spawn(move || std::io::copy(&mut std::io::repeat(b'\n'), &mut filler));
     let mut node = testkit::Process::spawn(command.as_std_mut().stderr(written)).unwrap();
     let port = node.next_document().await["data"]["port"].to_string();
     let ping =
