@@ -82,9 +82,8 @@ impl Schedule {
     /// | `CRON_TZ=Asia/Tokyo 0 3 * * *`, or `TZ=` | overrides `zone` |
     /// | `0 3 * * * # nightly` | a comment |
     ///
-    /// Weekdays count as in crontab: 0 and 7 are Sunday, and 1 is Monday. **Quartz counts weekdays from 1 for Sunday.** So name the
-    /// weekdays of a Quartz line: `0 0 12 ? * 2` runs on Tuesday, and logs a warning that suggests `MON`. Such a line with syntax
-    /// that 0.1.2 did not take, such as `0/5`, is rejected.
+    /// Weekdays count as in crontab: 0 and 7 are Sunday, and 1 is Monday. Quartz counts from 1 for Sunday, so a line
+    /// in its form, with seconds and `?`, must name its weekdays: `0 0 12 ? * MON`.
     ///
     /// If both the day of month and the weekday are restricted, either one suffices. As in Kubernetes, and unlike in Debian,
     /// `*/2` is a restriction. To require both, put `+` before the weekday: `0 0 13 * +FRI`.

@@ -93,7 +93,7 @@ fn fields(words: &[&str]) -> Result<Vec<String>, String> {
             ));
         }
     };
-    let (line, mut words) = (words.join(" "), words.to_vec());
+    let mut words = words.to_vec();
     match words.as_mut_slice() {
         // Kubernetes takes `?` in every field.
         five @ [_, _, _, _, _] => five.iter_mut().filter(|word| **word == "?").for_each(|word| *word = "*"),
@@ -103,17 +103,7 @@ fn fields(words: &[&str]) -> Result<Vec<String>, String> {
                 .to_owned());
         }
         [_, _, _, "?", _, weekday, ..] if weekday.eq_ignore_ascii_case("L") => *weekday = "SAT",
-        [_, _, _, "?", _, weekday, ..] => match check_quartz_numbers(weekday) {
-            // Programs may rely on the crontab meaning that 0.1.2 gave it.
-            Err(advice) if stored::parse(&line).is_some() => {
-                tracing::warn!(
-                    line,
-                    advice,
-                    "a cron line counts its weekdays as crontab does, not as Quartz does"
-                );
-            }
-            checked => checked?,
-        },
+        [_, _, _, "?", _, weekday, ..] => check_quartz_numbers(weekday)?,
         _ => {}
     }
     layout.iter().zip(words).map(|(field, word)| field.translate(word)).collect()

@@ -159,6 +159,10 @@ fn released_expressions_are_stored_as_they_were_written() {
     ] {
         assert_eq!(Schedule::cron(line, "UTC"), Ok(stored(line)));
     }
+}
+
+#[test]
+fn a_stored_quartz_line_keeps_the_weekday_of_crontab() {
     let tuesday = "2027-01-05T12:00:00Z".parse().ok();
     assert_eq!(runs(&stored("0 0 12 ? * 2"), ms("2027-01-01T00:00:00Z")).next(), tuesday);
 }
@@ -198,6 +202,8 @@ fn a_rejected_line_names_the_cause_and_the_fix() {
         ("0 0 30 2 *", "matches no future time"),
         ("0 0 0 1 1 ? 1969", "matches no future time"),
         ("0 0/5 12 ? * 2", "write `MON` if the line is from Quartz, and otherwise `TUE`"),
+        ("0 0 12 ? * 2", "write `MON` if"),
+        ("0 0 9 ? * 1-5", "write `SUN-THU` if the line is from Quartz, and otherwise `MON-FRI`"),
         ("0 0/5 * ? * 2-6 *", "write `MON-FRI` if"),
         ("0 0/5 12 ? * 1,7", "write `SUN,SAT` if"),
         ("0 0/5 10 ? * 6L", "write `FRIL` if"),
@@ -226,13 +232,6 @@ fn a_rejected_line_names_the_cause_and_the_fix() {
     let unknown = Err(ScheduleError::Zone { zone: "Mars/Olympus".to_owned() });
     assert_eq!(Schedule::cron("* * * * *", "Mars/Olympus"), unknown);
     assert_eq!(Schedule::cron("TZ=Mars/Olympus @every 1h", "UTC"), unknown);
-}
-
-#[test]
-fn a_line_with_weekday_numbers_that_was_accepted_keeps_its_meaning() {
-    for line in ["0 0 9 ? * 1-5", "0 0 12 ? * 2", "0 15 10 ? * 6#3"] {
-        assert_eq!(Schedule::cron(line, "UTC"), Ok(stored(line)));
-    }
 }
 
 /// `croner` 5.1.0 takes only the first four, and 5.1.3 only the others.
