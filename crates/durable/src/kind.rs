@@ -57,6 +57,7 @@ type CheckCast = dyn Fn(JsonRequest) -> BoxFuture<'static, Result<(), JsonFailur
 
 pub(crate) struct Options {
     pub(crate) idle: Duration,
+    pub(crate) has_timers_in_memory: bool,
     pub(crate) mailbox: usize,
     pub(crate) delete_after: Option<Duration>,
     pub(crate) idempotency_ttl: Duration,
@@ -86,6 +87,7 @@ impl Options {
     fn new() -> Self {
         Self {
             idle: IDLE,
+            has_timers_in_memory: false,
             mailbox: MAILBOX,
             delete_after: None,
             idempotency_ttl: IDEMPOTENCY_TTL,
@@ -210,6 +212,16 @@ impl<S: GenServer + Wire> Kind<S> {
     #[must_use]
     pub fn idle(mut self, idle: Duration) -> Self {
         self.untyped.options.idle = idle;
+        self
+    }
+
+    /// Lets its handlers use `cast_after` and `cast_every`, for work that may be lost, such as refreshing a cache.
+    ///
+    /// Those timers end when the key [leaves memory](Self::idle), its leader changes or a turn is rolled back. So without this, a turn
+    /// that starts one fails, unless it keeps its `ReplyTo`. A [reminder](crate::DurableCx::remind) is stored.
+    #[must_use]
+    pub fn timers_in_memory(mut self) -> Self {
+        self.untyped.options.has_timers_in_memory = true;
         self
     }
 

@@ -57,6 +57,7 @@ pub(crate) trait Server: Send {
     fn has_background(&self) -> bool;
     /// In the turn of the last call.
     fn has_started_background(&self) -> bool;
+    fn take_started_timer(&mut self) -> bool;
     fn expects_own_messages(&self) -> bool;
     /// Converts a message that the server handles as a cast.
     fn transcoder(&self, message: &Tagged) -> Option<Transcoder>;
@@ -136,6 +137,10 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
 
     fn has_started_background(&self) -> bool {
         self.has_started_background()
+    }
+
+    fn take_started_timer(&mut self) -> bool {
+        self.take_started_timer()
     }
 
     fn expects_own_messages(&self) -> bool {

@@ -32,6 +32,8 @@ pub struct Cx<S: GenServer> {
     monitors: BTreeMap<u64, Subject>,
     /// A handler has started a task, a timer or a monitor since this was last cleared.
     pub(crate) has_started_background: bool,
+    /// A handler has started a timer since this was last taken.
+    pub(crate) has_started_timer: bool,
     /// Never locked. It keeps `Cx` `Sync`, so that a handler can hold `&Cx` across an `await`.
     extension: Option<Mutex<Box<dyn Any + Send>>>,
     pub(crate) resources: Resources,
@@ -55,6 +57,7 @@ impl<S: GenServer> Cx<S> {
             background: None,
             monitors: BTreeMap::new(),
             has_started_background: false,
+            has_started_timer: false,
             extension: None,
             resources,
         }
@@ -149,6 +152,7 @@ impl<S: GenServer> Cx<S> {
         let cancelled = Cancelled::default();
         // A server that sets a timer in `init`, and again whenever it fires, would make a trace without end.
         let trace = if process.has_begun() { trace::capture() } else { trace::Trace::NONE };
+        self.has_started_timer = true;
         let task = self.help(timer::after(process, cancelled.clone(), delay, message, trace));
         Timer::new(cancelled, task)
     }
@@ -167,6 +171,7 @@ impl<S: GenServer> Cx<S> {
         assert!(!period.is_zero(), "the period must not be zero");
         let process = Arc::clone(&self.process);
         let cancelled = Cancelled::default();
+        self.has_started_timer = true;
         let task = self.help(timer::every(process, cancelled.clone(), period, message));
         Timer::new(cancelled, task)
     }

@@ -210,6 +210,11 @@ impl<S: GenServer> Stepped<S> {
         self.core.as_ref().is_some_and(|core| core.cx.has_started_background)
     }
 
+    /// Whether it has started a timer since this was last asked.
+    pub fn take_started_timer(&mut self) -> bool {
+        self.core.as_mut().is_some_and(|core| std::mem::take(&mut core.cx.has_started_timer))
+    }
+
     /// Stages a call, which may be a [`JsonRequest`]. The handler's deadline is `timeout` from now.
     ///
     /// # Errors

@@ -2,14 +2,14 @@
 
 use std::future::IntoFuture;
 
-use durable::Error;
+use durable::{Error, Kind};
 use genserver::{Executed, JsonCast, JsonRequest};
 use sim::SECOND;
 
 use super::notebook::Step::{
     AnswerKept, CastAfter, FailWhile, KeepReply, Panic, Remind, Send, Sleep, Stop, Write, WriteResource,
 };
-use super::notebook::{App, Site, on_nodes, write};
+use super::notebook::{App, Site, on_nodes, with_kind, write};
 use super::one_seed::in_a_world;
 
 #[test]
@@ -120,7 +120,7 @@ fn a_kept_reply_leaves_with_the_turn_that_sends_it_even_after_a_reset() {
 
 #[test]
 fn timers_resources_and_json_work_as_in_any_server() {
-    on_nodes(3, |site| async move {
+    with_kind(3, Kind::timers_in_memory, |site, _| async move {
         let (leader, other) = site.leader("n1", "ada").await;
         site.call(&other, "ada", [WriteResource, CastAfter(SECOND, write("timer"))]).await?;
         site.world.run_for(2 * SECOND).await;

@@ -108,7 +108,7 @@ impl Namesake {
 fn with_products<F: Future<Output = sim::Result> + Send + 'static>(test: fn(Arc<Store>) -> F) {
     let service = |builder| async {
         let member = node::start(builder).await?;
-        PRODUCTS.declare(&member, Kind::default().indexed_by(BY_SOLD))?;
+        PRODUCTS.declare(&member, Kind::default().timers_in_memory().indexed_by(BY_SOLD))?;
         SOLD.declare(&member, Stream::new())?;
         LAST_SALE.declare(&member);
         Ok(member.open(Settings::default().shards(2)).await?)

@@ -40,6 +40,7 @@ mod snapshots;
 mod sorting;
 mod splits;
 mod streams;
+mod timers;
 mod transactions;
 mod undone_splits;
 mod unknown_fields;

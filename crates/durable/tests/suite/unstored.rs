@@ -165,9 +165,9 @@ fn with_store<F: Future<Output = sim::Result> + Send + 'static>(test: fn(Arc<Sto
     let service = |builder| async {
         let member = node::start(builder).await?;
         BUDGETS.declare(&member, Kind::default())?;
-        TEAMS.declare(&member, Kind::default())?;
+        TEAMS.declare(&member, Kind::default().timers_in_memory())?;
         AUCTIONS.declare(&member, Kind::default())?;
-        DOORS.declare(&member, Kind::default())?;
+        DOORS.declare(&member, Kind::default().timers_in_memory())?;
         CARTS.declare(&member, Kind::new(first_cart).idle(SECOND))?;
         let store = member.open(shards(2)).await?;
         store.ready(30 * SECOND).await?;

@@ -128,6 +128,7 @@ enum Alarm {
 
 pub(crate) fn kind(limits: Limits) -> durable::Kind<QueueServer> {
     durable::Kind::<QueueServer>::default()
+        .timers_in_memory()
         .forbid_put_back()
         .runs_early::<Want>(QueueServer::may_run_early)
         .runs_early::<Release>(QueueServer::may_run_early)
