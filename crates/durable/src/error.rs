@@ -272,6 +272,17 @@ pub enum SpawnError {
         /// The reason.
         reason: String,
     },
+    /// A workflow has an index of its view and no initial view, so its lists would lack the runs that are queued or fail early.
+    #[error(
+        "the index `{index}` would lack the runs of `{flow}` that have set no view: \
+         write `workflow::Kind::new(function).initial_view(VIEW, |key, input| …)`, and declare that with `workflow_with`"
+    )]
+    NoInitialView {
+        /// The kind of workflows.
+        flow: String,
+        /// The name of its first index.
+        index: String,
+    },
 }
 
 impl SpawnError {

@@ -61,7 +61,7 @@ impl<I, O> Flow<I, O> {
     ///
     /// # Errors
     ///
-    /// [`SpawnError::AlreadySpawned`], or [`SpawnError::Schedule`].
+    /// [`SpawnError::AlreadySpawned`], [`SpawnError::Schedule`] or [`SpawnError::NoInitialView`].
     pub fn declare(self, node: &Service, kind: Kind<I, O>) -> Result<(), SpawnError>
     where
         I: Serialize + DeserializeOwned + 'static,
@@ -96,8 +96,8 @@ impl<V> View<V> {
 
     /// An index with a name of at most 54 bytes. `values` returns the values under which a run is found: none, one, or up to 64.
     ///
-    /// It must be a pure function. The index changes in the same write as the view or the status. A run without a view is not in it,
-    /// so give the kind an [initial one](Kind::initial_view).
+    /// It must be a pure function. The index changes in the same write as the view or the status. The kind needs an
+    /// [initial view](Kind::initial_view), so that the index has each run from its start.
     #[must_use]
     pub const fn index<K: SortKey>(
         self,

@@ -48,7 +48,7 @@ async fn the_commands_of_doctor_free_stuck_queues_schedules_and_indexes() {
         .queue(CLOSED, Limits::new().concurrency(0))
         .queue(TENANTS, Limits::new().per_tenant(0))
         .workflow(ANSWERS, answer)
-        .workflow(SCANS, scan)
+        .workflow_with(SCANS, workflow::Kind::new(scan).initial_view(PAGES, |_, _| 0))
         .view_index(BY_PAGE)
         .workflow_with(PURGES, purges);
     let builder =

@@ -17,7 +17,7 @@ const BY_MINUTES: ViewIndex<Upload, (String, Status, ByNumber<Decimal>)> = UPLOA
 const COUNT: View<u32> = UPLOADS.view();
 const BY_COUNT: ViewIndex<u32, u32> = COUNT.index("by_count", |count, _| vec![*count]);
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct Upload {
     tenant: String,
     minutes: Decimal,
@@ -54,12 +54,15 @@ fn on_site<F: Future<Output = ()> + Send + 'static>(test: impl Fn(Site) -> F + C
         BUILD.set("first");
         let nodes = world.start(1, async |builder: Builder| {
             let kind = workflow::Kind::new(upload);
-            let kind = if BUILD.get() == "initial" { kind.initial_view(COUNT, |_, _| 7) } else { kind };
-            let app = App::new().shards(2).workflow_with(UPLOADS, kind);
+            let app = App::new().shards(2);
             let app = match BUILD.get() {
-                "first" => app,
-                "another type" | "initial" => app.view_index(BY_COUNT),
-                _ => app.view_index(BY_MINUTES),
+                "first" => app.workflow_with(UPLOADS, kind),
+                "another type" | "initial" => {
+                    app.workflow_with(UPLOADS, kind.initial_view(COUNT, |_, _| 7)).view_index(BY_COUNT)
+                }
+                _ => app
+                    .workflow_with(UPLOADS, kind.initial_view(UPLOAD, |_, upload| upload.clone()))
+                    .view_index(BY_MINUTES),
             };
             Ok(app.start(builder).await?)
         });
@@ -115,6 +118,14 @@ impl Site {
         )
         .join(", ")
     }
+}
+
+#[tokio::test]
+async fn an_index_without_an_initial_view_fails_the_start() {
+    let app = App::new().workflow(UPLOADS, upload).view_index(BY_MINUTES);
+    let error = app.test().start().await.map(drop).unwrap_err().to_string();
+    assert!(error.contains("the index `by_minutes` would lack the runs of `uploads`"), "{error}");
+    assert!(error.contains(".initial_view(VIEW, "), "{error}");
 }
 
 #[test]

@@ -88,6 +88,9 @@ impl Settings {
     }
 
     pub(crate) fn define(self, store: &Caller, name: &str) -> Result<Definition, SpawnError> {
+        if let (Some((index, _)), None) = (self.indexes.first(), &self.initial_view) {
+            return Err(SpawnError::NoInitialView { flow: name.to_owned(), index: (*index).to_owned() });
+        }
         let system = store.system();
         let process = Process::new_id(system);
         let mut schedules = BTreeMap::new();

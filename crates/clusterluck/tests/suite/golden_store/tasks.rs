@@ -72,7 +72,8 @@ async fn upload(wf: Workflow, title: String) -> Result<u64, Failure> {
 }
 
 fn app(worker: Worker) -> App {
-    let app = App::new().shards(1).server(VIEWERS).workflow(UPLOADS, upload).view_index(BY_TITLE);
+    let uploads = workflow::Kind::new(upload).initial_view(STAGE, |_, title| (title.clone(), 0));
+    let app = App::new().shards(1).server(VIEWERS).workflow_with(UPLOADS, uploads).view_index(BY_TITLE);
     app.task(ENCODE, Limits::new().concurrency(1)).worker(worker)
 }
 
