@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -22,8 +23,10 @@ pub(super) fn run(root: &Path, only: &str) -> Result<Verdict> {
     for release in releases {
         let (released, folder) =
             (build(root, &release.tree(root)?, release.version)?, root.join(FOLDER).join("store"));
+        // The log of 0.1.2 does not mark its end. After a kill it may look damaged, and its replicas then wait for all others.
+        let is_killed = release.store_version > Some(1);
         let checked = open(&released, &today, &folder, release.store_version < Some(SORTED_VERSION))
-            .and_then(|figures| open_two_of_three(&released, &today, &folder).map(|()| figures));
+            .and_then(|figures| open_two_of_three(&released, &today, &folder, is_killed).map(|()| figures));
         match checked {
             Ok((kills, took)) => {
                 opened.push(format!("{} in {took:.1?} after {kills} kills", release.version));
@@ -83,8 +86,15 @@ fn open(released: &Path, today: &Path, folder: &Path, is_copied: bool) -> Result
     let mut kills = 0;
     for mib in KILLED_AT_MIB.into_iter().filter(|_| is_copied) {
         let mut node = start(today)?;
-        let is_due = || Ok::<_, anyhow::Error>(sorted_bytes(&store)? >= mib << 20 || has_moved()?);
-        until(PATIENCE, || is_due()?.then_some(()).context("no rows were copied"))?;
+        let stopwatch = Stopwatch::start();
+        while sorted_bytes(&store)? < mib << 20 && !has_moved()? {
+            ensure!(
+                node.status().is_none() && stopwatch.passed() < PATIENCE,
+                "no rows were copied: {}",
+                node.log()
+            );
+            sleep(POLL);
+        }
         node.kill();
         ensure!(!has_moved()?, "the kill at {mib} MiB has not interrupted the copy");
         kills += 1;
@@ -101,7 +111,7 @@ fn open(released: &Path, today: &Path, folder: &Path, is_copied: bool) -> Result
 }
 
 /// The founder stays away.
-fn open_two_of_three(released: &Path, today: &Path, folder: &Path) -> Result<()> {
+fn open_two_of_three(released: &Path, today: &Path, folder: &Path, is_killed: bool) -> Result<()> {
     let ports = [Port::reserve()?, Port::reserve()?, Port::reserve()?];
     let start = |program: &Path, number: usize| {
         let mut addresses = Vec::from_iter(ports.iter().map(|port| format!("127.0.0.1:{}", port.number)));
@@ -111,7 +121,12 @@ fn open_two_of_three(released: &Path, today: &Path, folder: &Path) -> Result<()>
     };
     let mut nodes = [start(released, 0)?, start(released, 1)?, start(released, 2)?];
     perform(&mut nodes[0], "fill").context("on three nodes")?;
-    nodes.iter_mut().for_each(Process::kill);
+    if is_killed {
+        nodes.iter_mut().for_each(Process::kill);
+    } else {
+        nodes.iter_mut().for_each(Process::end_input);
+        nodes.iter_mut().try_for_each(Process::wait)?;
+    }
     let mut nodes = [start(today, 1)?, start(today, 2)?];
     perform(&mut nodes[0], "check").context("on two of three nodes")?;
     perform(&mut nodes[1], "fill").context("on two of three nodes")
@@ -156,6 +171,8 @@ const REPLICATED_KEYS: usize = 10_000;
 const KILLED_AT_MIB: [u64; 4] = [8, 35, 60, 85];
 const EMPTY_STATE_BYTES_MAX: u64 = 16 << 20;
 const PATIENCE: Duration = Duration::from_secs(900);
+/// The whole copy may take less than a second.
+const POLL: Duration = Duration::from_millis(1);
 const PROGRAM: &str = "many-keys";
 const FOLDER: &str = "target/old-stores";
 /// How a program of release 0.1.2 or 0.1.3 opens its store.

@@ -247,14 +247,12 @@ impl Store<'_> {
         self.stop(id, stop)?;
         let folder = self.fleet.data_dir(id).join("durable");
         let before = files(&folder)?;
-        let mut command = self.fleet.start_command(self.released, id);
-        let node = self.fleet.spawn(id, command.args(STORE))?;
-        // It runs without the store.
-        node.ready()?;
-        let refusal = || node.log().contains(REFUSAL).then_some(()).with_context(|| node.log());
-        until(OBSERVED, refusal)
-            .with_context(|| format!("the release has not refused the store of `{id}`"))?;
-        self.fleet.stop(id)?;
+        let started = self.start(id, Run::Released);
+        ensure!(
+            started.as_ref().is_err_and(|error| format!("{error:#}").contains(REFUSAL)),
+            "the release has not refused the store of `{id}`: {started:?}"
+        );
+        self.fleet.kill(id);
         is_intact(&before, &files(&folder)?)?;
         self.start(id, Run::New)?;
         self.settle(id, &format!("{id}: {stop:?}, and the release refuses its files"))?;
