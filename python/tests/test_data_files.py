@@ -145,17 +145,19 @@ class Card(pydantic.BaseModel):
 
 
 @pytest.mark.parametrize(
-    ("file", "column", "reason"),
+    ("file", "line", "column", "reason"),
     [
-        ("key,holder\na,Ada\n", "holder", "there is no `holder`, only `owner`, `until`"),
-        ("key,until\na,2026-01-31T09:00:00.1234567Z\n", "until", "below a microsecond"),
+        ("key,holder\na,Ada\n", 1, "holder", "there is no such field, only `owner`, `until`"),
+        ("key,until\na,2026-01-31T09:00:00.1234567Z\n", 2, "until", "below a microsecond"),
     ],
 )
-def test_a_cell_that_a_model_would_drop_is_named(shop, durable, tmp_path, file, column, reason):
+def test_a_cell_that_a_model_would_drop_is_named(
+    shop: Node, durable: Command, tmp_path: Path, file: str, line: int, column: str, reason: str
+) -> None:
     shop.serve_durable(f"cards-{column}", Card)
     (tmp_path / "in.csv").write_text(file)
     [problem] = json.loads(durable(f"import cards-{column} in.csv"))["data"]["problems"]
-    assert (problem["line"], problem["column"]) == (2, column)
+    assert (problem["line"], problem["column"]) == (line, column)
     assert reason in problem["reason"]
 
 

@@ -156,7 +156,7 @@ fn this_workspace_is_published_whole() {
     let project = Project::new(5);
     let root = cargo::root().unwrap();
     cargo::run(Command::new("git").args(["clone", "--quiet"]).arg(&root).arg(project.root())).unwrap();
-    let version = format!(", version = \"{}\"", env!("CARGO_PKG_VERSION"));
+    let version = format!(", version = \"={}\"", env!("CARGO_PKG_VERSION"));
     for file in git(&project.root(), &["ls-files", "*Cargo.toml"]).unwrap().lines() {
         let text = fs::read_to_string(project.root().join(file)).unwrap();
         let text = text.replace("repository = \"\"", &format!("repository = '{ADDRESS}'"));
