@@ -18,7 +18,7 @@ use crate::stopwatch::Stopwatch;
 /// and with an empty input: an example that serves until it is stopped has to stop at the end of its input.
 const ARGUMENTS: &[(&str, &str)] = &[
     ("beside-python", "node cookie"),
-    ("many-keys", ". 10"),
+    ("many-keys", "cookie data ash 10 127.0.0.1:0"),
     ("ring_balance", "ring.svg"),
     ("simulate", "--seeds 2"),
     ("simulate", "--figures --nodes 10 --runs 1"),
