@@ -9,6 +9,7 @@ use clusterluck::sim::{self, Nodes, SECOND, Simulation, World};
 use clusterluck::{Builder, Cluster};
 use tokio::time::{Instant, sleep};
 
+#[cfg(feature = "durable")]
 use crate::kinds::serve;
 
 #[derive(Default, Serialize, Deserialize, Wire)]

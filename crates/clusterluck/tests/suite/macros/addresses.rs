@@ -6,6 +6,7 @@ use clusterluck::prelude::*;
 
 use super::{Counter, CounterAdd, CounterMethods, TooLittle};
 use crate::common::{SECOND, cookie, ring_of};
+#[cfg(all(feature = "durable", feature = "sim"))]
 use crate::kinds::serve;
 
 /// A macro, because the four kinds of address have different errors.
