@@ -138,6 +138,12 @@ pub use values::stored::forms::{replace as replace_value, write as write_value};
 pub use values::stored::{Value, ValueError};
 pub use version::Version;
 
+/// For the workflow engine.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::client::barrier::{with_requests, without_requests};
+}
+
 /// `#[server]` and `#[derive(Wire)]`, for a program that depends on this crate and not on `clusterluck`.
 ///
 /// They have the options of `clusterluck::server` and `clusterluck::Wire`. Their code names this crate as `durable`.
