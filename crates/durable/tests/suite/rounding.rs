@@ -62,7 +62,7 @@ fn program() -> Build {
 
 /// As a workflow reads the result of a step.
 fn fits<T: DeserializeOwned>(value: &impl Serialize) -> bool {
-    let read = cbor::decode_noting_hash_order::<T>(&cbor::encode(value).unwrap());
+    let read = cbor::decode_exact::<T>(&cbor::encode(value).unwrap());
     read.inspect_err(|error| assert!(error.to_string().contains("rounded"), "{error}")).is_ok()
 }
 

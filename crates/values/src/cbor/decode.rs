@@ -47,7 +47,7 @@ pub(crate) fn decode_into(cbor: &[u8], target: &mut dyn Target) -> Result<Ignore
 /// As for [`decode`], and if a flattened, tagged or untagged part would round a number.
 pub fn decode_exact<T: DeserializeOwned>(cbor: &[u8]) -> Result<T, Error> {
     let mut value = None;
-    read_exact(cbor, None, &mut value)?;
+    read_exact(cbor, &mut value)?;
     Ok(filled(value))
 }
 
@@ -96,18 +96,6 @@ impl<T: DeserializeOwned> Target for Grown<T> {
 fn text_keys(cbor: &[u8]) -> Vec<String> {
     let keys = BTreeMap::<String, IgnoredAny>::deserialize(&mut Decoder::new(cbor));
     keys.unwrap_or_default().into_keys().collect()
-}
-
-/// Decodes a whole value, and reports whether it has a `HashMap` or `HashSet` of several elements. Those have another order each time
-/// that they are decoded. A flattened or untagged part is not examined.
-///
-/// # Errors
-///
-/// As for [`decode`], and if such a part would round a number.
-pub fn decode_noting_hash_order<T: DeserializeOwned>(cbor: &[u8]) -> Result<(T, bool), Error> {
-    let mut value = None;
-    let has_hash_order = read_exact(cbor, Some(false), &mut value)?;
-    Ok((filled(value), has_hash_order))
 }
 
 /// How a `T` reads a value. `None` if it cannot.
@@ -168,13 +156,11 @@ fn field_beyond_part<'a>(
     Ok(None)
 }
 
-/// Returns whether the value has the order of a hash. `has_hash_order` is `None` if nobody asks.
-fn read_exact(cbor: &[u8], has_hash_order: Option<bool>, target: &mut dyn Target) -> Result<bool, Error> {
-    let mut decoder = Decoder { has_hash_order, suspects: Some(Vec::new()), ..Decoder::new(cbor) };
+fn read_exact(cbor: &[u8], target: &mut dyn Target) -> Result<(), Error> {
+    let mut decoder = Decoder { suspects: Some(Vec::new()), ..Decoder::new(cbor) };
     read(&mut decoder, target)?;
-    let has_hash_order = decoder.has_hash_order == Some(true);
     let Some(suspects) = decoder.suspects.take().filter(|suspects| !suspects.is_empty()) else {
-        return Ok(has_hash_order);
+        return Ok(());
     };
     let (cbor, type_name, target) = (unmarked(cbor), target.target_type(), RefCell::new(target));
     let trial = |bytes: &[u8]| {
@@ -190,7 +176,7 @@ fn read_exact(cbor: &[u8], has_hash_order: Option<bool>, target: &mut dyn Target
         spent_bytes: 0,
     };
     let of_type = mix(hash(type_name.as_bytes()), decoder.ignored.form as u64);
-    if search.finds_rounded(of_type) { Err(Error::rounded(type_name)) } else { Ok(has_hash_order) }
+    if search.finds_rounded(of_type) { Err(Error::rounded(type_name)) } else { Ok(()) }
 }
 
 /// Leaves `decoder` with what the last attempt has noticed.

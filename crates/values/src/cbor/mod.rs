@@ -24,9 +24,7 @@ use std::fmt;
 use netcore::input::quote::shortened;
 
 pub(crate) use self::decode::{Decoder, decode_into};
-pub use self::decode::{
-    decode, decode_exact, decode_grown, decode_noting_hash_order, field_beyond, outline_of,
-};
+pub use self::decode::{decode, decode_exact, decode_grown, field_beyond, outline_of};
 pub(crate) use self::encode::{Encoder, sorted, unsorted};
 pub use self::encode::{encode, encode_as, encode_sorted, encode_unread};
 pub(crate) use self::equality::take_head;

@@ -1,10 +1,10 @@
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
-use super::{decode, decode_noting_hash_order, encode};
+use super::{decode, encode};
 
 fn read<T: DeserializeOwned>(value: &impl Serialize) -> Result<T, String> {
     decode(&encode(value).unwrap()).map(|(value, _)| value).map_err(|error| error.to_string())
@@ -20,19 +20,6 @@ enum Shape {
     New(Option<u8>),
     Pair(u8, String),
     Named { side: f32 },
-}
-
-#[test]
-fn a_hash_map_or_set_of_several_elements_is_noted_at_any_depth() {
-    fn has_hash_order<T: DeserializeOwned>(value: &impl Serialize) -> bool {
-        decode_noting_hash_order::<T>(&encode(value).unwrap()).unwrap().1
-    }
-    let (one, two) = ([BTreeMap::from([(1, 1)])], [BTreeMap::from([(1, 1), (2, 2)])]);
-    assert!(has_hash_order::<Vec<HashMap<u8, u8>>>(&two));
-    assert!(has_hash_order::<(u8, Option<HashSet<u8>>)>(&(0, [1, 2])));
-    assert!(!has_hash_order::<Vec<HashMap<u8, u8>>>(&one));
-    assert!(!has_hash_order::<Vec<BTreeMap<u8, u8>>>(&two));
-    assert!(!has_hash_order::<Vec<HashSet<u8>>>(&[[1], [2]]));
 }
 
 #[test]

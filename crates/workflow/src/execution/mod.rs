@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -56,8 +56,6 @@ pub(crate) struct Execution {
     pub(crate) is_in_step: AtomicBool,
     /// Of the part of the function that is being polled.
     pub(crate) scope: Mutex<Scope>,
-    /// The first type that the function has read whose order is new in each replay.
-    pub(crate) unordered: OnceLock<&'static str>,
     pub(crate) polls: Arc<Polls>,
     /// They end with the execution.
     pub(crate) tasks: Tasks,
@@ -219,7 +217,6 @@ impl Execution {
             is_in_step: false.into(),
             scope: Mutex::default(),
             form: replay.policy().form(),
-            unordered: OnceLock::new(),
             polls: Arc::default(),
             shared: Mutex::new(Shared { replay, ..Shared::default() }),
             request_flush,

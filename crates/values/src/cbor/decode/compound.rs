@@ -7,7 +7,6 @@ use serde::de::{self, DeserializeSeed, Deserializer, Visitor};
 
 use super::decoder::{Decoder, TEXT, holder};
 use super::texts;
-use crate::assumptions::is_hashed;
 use crate::cbor::outline::Step;
 use crate::cbor::{BREAK, Error, NULL};
 
@@ -54,13 +53,6 @@ impl<'a, 'de> Entries<'a, 'de> {
         let has_next = self.left != Some(0);
         self.left = self.left.map(|left| left.saturating_sub(1));
         has_next
-    }
-
-    #[inline]
-    pub(super) fn note_order(&mut self, collection: &str) {
-        if self.decoder.has_hash_order == Some(false) && self.left.is_none_or(|left| left > 1) {
-            self.decoder.has_hash_order = Some(is_hashed(collection));
-        }
     }
 
     /// A type that reads fewer would take the rest for its neighbours.

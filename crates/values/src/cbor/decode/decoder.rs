@@ -23,8 +23,6 @@ pub(crate) struct Decoder<'de> {
     pub(super) depth: Depth,
     pub(super) untyped_levels: usize,
     pub(super) ignored: Ignored,
-    /// `None` if nobody asks.
-    pub(super) has_hash_order: Option<bool>,
     /// A type has asked for the form.
     pub(super) was_asked: Cell<bool>,
     /// The key of a map is being read, which JSON can write only as a text.
@@ -73,7 +71,6 @@ impl<'de> Decoder<'de> {
             depth: Depth::new(),
             untyped_levels: 0,
             ignored: Ignored::default(),
-            has_hash_order: None,
             was_asked: Cell::new(false),
             is_in_key: false,
             expected: None,
@@ -89,7 +86,6 @@ impl<'de> Decoder<'de> {
     /// A decoder for another attempt, which notes the same things.
     pub(super) fn again(&self, cbor: &'de [u8], stand_ins: StandIns) -> Self {
         Self {
-            has_hash_order: self.has_hash_order.map(|_| false),
             outline: self.outline.as_ref().map(|_| Box::new(Outline::new())),
             suspects: self.suspects.as_ref().map(|_| Vec::new()),
             stand_ins,
@@ -216,11 +212,8 @@ impl<'de> Decoder<'de> {
         &'a mut self,
         major: u8,
         visitor: &dyn de::Expected,
-        collection: &str,
     ) -> Result<Entries<'a, 'de>, Error> {
-        let mut entries = self.entries(major, None).inspect_err(|_| refusals::note_reader(visitor))?;
-        entries.note_order(collection);
-        Ok(entries)
+        self.entries(major, None).inspect_err(|_| refusals::note_reader(visitor))
     }
 
     /// A text for a visitor.

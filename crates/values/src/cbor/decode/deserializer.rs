@@ -148,14 +148,14 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let mut entries = self.collection(LIST, &visitor, type_name::<V::Value>())?;
+        let mut entries = self.collection(LIST, &visitor)?;
         let value = visitor.visit_seq(&mut entries)?;
         entries.end()?;
         Ok(value)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let mut entries = self.collection(MAP, &visitor, type_name::<V::Value>())?;
+        let mut entries = self.collection(MAP, &visitor)?;
         let value = visitor.visit_map(&mut entries)?;
         entries.end()?;
         Ok(value)
