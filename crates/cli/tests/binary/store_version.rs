@@ -50,7 +50,7 @@ async fn an_old_folder_fails_the_start_under_the_hold_and_opens_without_it() {
     eventually("the store serves at the current version", async || {
         let store = &node.run(&["durable"]).await.document()["data"];
         let shards = store["shards"].as_array();
-        store["version"] == 5
+        store["version"] == 6
             && shards.is_some_and(|shards| shards.iter().all(|shard| shard["serving"] == true))
     })
     .await;
@@ -63,7 +63,7 @@ async fn an_old_folder_fails_the_start_under_the_hold_and_opens_without_it() {
 
 #[tier::slow]
 #[tokio::test]
-async fn a_new_store_is_current_under_the_hold_and_the_factor_falls_only_when_confirmed() {
+async fn a_new_store_has_the_previous_version_under_the_hold_and_the_factor_falls_only_when_confirmed() {
     let place = Place::new();
     let ports = [(); 3].map(|()| place.reserve_port());
     let start = async |id: &str, port: &str, more: &[&str]| {
@@ -77,7 +77,7 @@ async fn a_new_store_is_current_under_the_hold_and_the_factor_falls_only_when_co
         let shown = finished(place.towards(port).arg("durable")).await.document();
         json!([shown["data"]["version"], shown["data"]["outdated"]]) == expected
     };
-    eventually("nobody is outdated", async || shows(&ports[1], json!([5, []])).await).await;
+    eventually("ash holds the version", async || shows(&ports[1], json!([5, ["ash"]])).await).await;
 
     for (switch, grows) in [("on", true), ("off", false)] {
         assert_eq!(ash.data(&["durable", "grow", switch]).await, json!({"grows": grows}));

@@ -348,7 +348,7 @@ fn is_intact(before: &Files, after: &Files) -> Result<()> {
 }
 
 /// The store's version in today's build.
-const VERSION: u64 = 5;
+const VERSION: u64 = 6;
 /// They finish among both builds, after the rollback of all nodes, and after the upgrade of all.
 const BATCHES: usize = 3;
 const STORE: &[&str] = &["--durable", IDS[0], "--demo-accounts", "--demo-orders"];

@@ -82,7 +82,7 @@ async fn check(world: World, prepare: fn(), sent_last: &'static [&'static str]) 
     // The upgraded files pass a scrub, and open again after a power loss.
     world.run_for(70 * SECOND).await;
     let status = nodes.on("n1", |node| async move { node.1.status().unwrap() }).await?;
-    assert!(status.version == 5 && status.disk.scrub_passes > 0 && status.problems.is_empty(), "{status:?}");
+    assert!(status.version == 6 && status.disk.scrub_passes > 0 && status.problems.is_empty(), "{status:?}");
     world.crash("n1");
     world.restart("n1");
     world.run_for(5 * SECOND).await;
