@@ -9,7 +9,7 @@ use keyed::Key;
 use netkernel::NodeId;
 use serde::Serialize;
 use shards::rows::{COUNTERS, Counters};
-use shards::{Broken, NotFounded, OpenError, Restoring, Settings, ShardId, encode};
+use shards::{Broken, KeyHash, NotFounded, OpenError, Restoring, Settings, ShardId, encode};
 use thiserror::Error;
 
 use crate::format::backup::{Contents, FORMAT, MAGIC, NEWEST_FORMAT, Record};
@@ -235,6 +235,14 @@ impl Rebuilt {
                     self.heads.entry((stream.clone(), shard)).or_default().append(&stream, event);
                 (key, row, value.unwrap_or_default(), None)
             }
+            Record::Tombstone { hash, scope, life_ms, number } => {
+                return add_tombstone(
+                    files,
+                    KeyHash(hash),
+                    scope,
+                    &Expiring { expires_ms: life_ms, value: number },
+                );
+            }
             Record::End { next_number } => return self.end(files, next_number),
         };
         let shard = files.store().shard_of(key.as_str());
@@ -266,6 +274,19 @@ impl Rebuilt {
         self.is_complete = true;
         Ok(())
     }
+}
+
+fn add_tombstone(
+    files: &mut Restoring<'_>,
+    hash: KeyHash,
+    scope: u64,
+    number: &Expiring<u64>,
+) -> Result<(), Broken> {
+    let (shard, row) = (files.store().founding_shard(hash), turns::tombstone(hash, scope));
+    if let Some(expires_ms) = number.expires_ms {
+        files.insert(shard, rows::expiry(expires_ms, &row), Bytes::new())?;
+    }
+    files.insert(shard, row, encode(number))
 }
 
 /// The key, the row and the value of a receipt, and its row in the index of expiries.

@@ -21,7 +21,8 @@ pub(crate) const MAGIC: &[u8] = b"clusterluck durable backup\n";
 pub(crate) const FORMAT: u32 = 1;
 
 /// A backup's format is the version of its store. Format 2 adds values with field names, and the records after `End`. Formats 3 and 4
-/// have runs of workflows that the release before would misread, and format 4 has signatures. Format 5 adds feeds.
+/// have runs of workflows that the release before would misread, and format 4 has signatures. Format 5 adds feeds, and format 6 tombstones.
+/// Format 6 has runs that release 0.1.6 would misread.
 pub(crate) const NEWEST_FORMAT: u32 = shards::STORE_VERSION;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -87,6 +88,13 @@ pub(crate) enum Record {
         name: String,
         version: u64,
     },
+    /// What a deleted key has left under its hash. Without `life_ms` it never expires.
+    Tombstone {
+        hash: u64,
+        scope: u64,
+        life_ms: Option<u64>,
+        number: u64,
+    },
 }
 
 /// The contents of a backup.
@@ -120,6 +128,7 @@ impl Contents {
             | Record::End { .. }
             | Record::Garbage { .. }
             | Record::Stream { .. }
+            | Record::Tombstone { .. }
             | Record::Feed { .. } => {}
         }
     }

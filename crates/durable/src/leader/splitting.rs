@@ -16,6 +16,7 @@ use crate::format::encoding::ordered;
 use crate::format::rows::changes::parse_backfill;
 use crate::format::rows::indexes::{Registered, parse_registration};
 use crate::format::rows::messages::outbox;
+use crate::format::rows::turns::parse_tombstone;
 use crate::format::rows::{Row, parse_keyed};
 use crate::format::wire::{BackupStep, MessagePlace, Operation, Table};
 use crate::transactions::locks;
@@ -86,6 +87,7 @@ fn owner_of(row: &[u8], kinds: &BTreeMap<u64, String>, is_target: bool) -> Optio
             Some(Owner::Key(KeyHash::of(parse_keyed(row)?.0.as_str())))
         }
         Row::Backfill => Some(Owner::Key(KeyHash::of(parse_backfill(row)?.1.as_str()))),
+        Row::Tombstone => Some(Owner::Key(parse_tombstone(row)?.0)),
         Row::Due | Row::Fallback | Row::Expiry => pointing_at(rest.get(size_of::<u64>()..)?),
         Row::Failing | Row::Garbage => pointing_at(rest),
         Row::IndexEntry => {
@@ -161,6 +163,7 @@ mod tests {
         for row in [
             expiry(1, &state),
             expiry(1, &turns::named_receipt(&key, "i")),
+            expiry(1, &turns::tombstone(hash, 3)),
             reminders::due(1, &item),
             reminders::fallback(1, &item),
             reminders::failing(&item),

@@ -99,6 +99,7 @@ fn layout(row: Row) -> Option<Layout> {
         Row::Item | Row::Due | Row::Failing | Row::Fallback | Row::LatestSet | Row::Mark => None,
         Row::NamedReceipt
         | Row::SlotReceipt
+        | Row::Tombstone
         | Row::Outgoing
         | Row::Received
         | Row::StreamHead

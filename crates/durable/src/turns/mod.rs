@@ -18,3 +18,4 @@ pub(crate) mod receipts;
 pub(crate) mod record;
 pub(crate) mod running;
 pub(crate) mod stored;
+pub(crate) mod tombstones;

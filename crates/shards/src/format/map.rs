@@ -13,7 +13,7 @@ pub(crate) const DEPTH_MAX: u8 = 8;
 
 /// The hash that places a key. Stored data depends on it, so it never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeyHash(pub(super) u64);
+pub struct KeyHash(pub u64);
 
 /// The shards of a store, as far as this process knows them. Shards never merge, so a map is at worst outdated, unless a forced
 /// recovery has lost all replicas that knew of a split.

@@ -5,7 +5,7 @@
 //! | letters | owner |
 //! |---|---|
 //! | `A`, `C`, `Y` | the [shard itself](shards::rows) |
-//! | `I`, `R`, `S` | `turns`: states and receipts |
+//! | `I`, `R`, `S`, `Z` | `turns`: states, receipts and tombstones |
 //! | `D`, `F`, `M`, `N`, `T`, `W` | `reminders`: reminders and inboxes, with their indexes |
 //! | `H`, `O` | `messages`: messages between shards |
 //! | `G`, `K` | `collections`: elements, and garbage |
@@ -86,6 +86,7 @@ rows! {
     Event = b'V',
     Mark = b'W',
     Expiry = b'X',
+    Tombstone = b'Z',
 }
 
 /// A value that is deleted at a shard time; a state, its kind's `delete_after` later. Any such row can also be read as an `Expiring<()>`.

@@ -1,15 +1,17 @@
-//! The rows of states and receipts.
+//! The rows of states, receipts and tombstones.
 //!
 //! | key | value |
 //! |---|---|
 //! | `I` key, idempotency key | an expiring [`Receipt`], which its [`Origin`] and its [`CallTypes`] may follow |
 //! | `R` slot of a caller | an expiring [`Receipt`] |
 //! | `S` key | the expiring [`Tagged`](genserver::Tagged) state of a server |
+//! | `Z` hash of a key, scope | an expiring number, which a deleted key has left. From version 6 on |
 
 use bytes::Bytes;
 use genserver::signature::Signature;
 use keyed::Key;
 use serde::{Deserialize, Deserializer, Serialize};
+use shards::KeyHash;
 
 use crate::error::Error;
 use crate::format::rows::{Row, of_key};
@@ -84,6 +86,16 @@ pub(crate) fn slot_receipt(slot: (u64, u64)) -> Bytes {
 
 pub(crate) fn named_receipt(key: &Key, name: &str) -> Bytes {
     of_key(Row::NamedReceipt, key, &[name.as_bytes()])
+}
+
+pub(crate) fn tombstone(KeyHash(hash): KeyHash, scope: u64) -> Bytes {
+    [Row::Tombstone.prefix(), &hash.to_be_bytes(), &scope.to_be_bytes()].concat().into()
+}
+
+/// The hash and the scope of a `Z` row.
+pub(crate) fn parse_tombstone(row: &[u8]) -> Option<(KeyHash, u64)> {
+    let (hash, scope) = row.strip_prefix(Row::Tombstone.prefix())?.split_first_chunk()?;
+    Some((KeyHash(u64::from_be_bytes(*hash)), u64::from_be_bytes(scope.try_into().ok()?)))
 }
 
 /// The row with the meaning of a receipt's JSON message. It has the form of another receipt, so every release backs it up and
