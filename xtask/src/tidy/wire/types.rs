@@ -200,7 +200,7 @@ impl<'a> Types<'a> {
             Item::Struct(item) => match converted(&item.attrs)? {
                 Some(other) => self.expand(declared.at, name, &other, within),
                 // Sent with its length, so that its reader may know fewer fields, or more.
-                None if serde(&item.attrs, "remote")?.is_some() => {
+                None if serde(&item.attrs, "remote")?.as_deref() == Some("Self") => {
                     let parts = self.expand_fields(declared.at, "", &item.fields, within)?;
                     Ok(vec![Part::new(name, "growing", parts)])
                 }
