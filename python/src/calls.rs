@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use crate::errors::{
     Backlog, CallFailed, CallTimeout, Conflict, Cycle, Gap, IndexIncomplete, InputDiffers, NoSuchRun,
-    RunEnded, RunFailed,
+    RunEnded, RunExpired, RunFailed,
 };
 
 /// The client or node that sends the messages.
@@ -71,6 +71,7 @@ enum Class {
     InputDiffers,
     Backlog,
     RunEnded(Status),
+    RunExpired,
     RunFailed(workflow::Failure),
 }
 
@@ -235,6 +236,7 @@ impl From<workflow::Error> for Failure {
             workflow::Error::Store(error) => return error.into(),
             workflow::Error::NotFound => (Executed::No, Class::NoSuchRun),
             workflow::Error::InputDiffers => (Executed::No, Class::InputDiffers),
+            workflow::Error::Expired => (Executed::No, Class::RunExpired),
             workflow::Error::Backlog => (Executed::No, Class::Backlog),
             workflow::Error::Ended(status) => (Executed::No, Class::RunEnded(status)),
             workflow::Error::Failed(failure) => (Executed::Yes, Class::RunFailed(failure)),
@@ -261,6 +263,7 @@ impl From<Failure> for PyErr {
             Class::Conflict(current) => Conflict::new_err((reason, executed, current)),
             Class::NoSuchRun => NoSuchRun::new_err((reason, executed)),
             Class::InputDiffers => InputDiffers::new_err((reason, executed)),
+            Class::RunExpired => RunExpired::new_err((reason, executed)),
             Class::Backlog => Backlog::new_err((reason, executed)),
             Class::RunEnded(status) => RunEnded::new_err((reason, executed, status.name())),
             Class::RunFailed(failure) => {

@@ -62,6 +62,7 @@ mod errors {
     pyo3::import_exception!(clusterluck._errors, InputDiffers);
     pyo3::import_exception!(clusterluck._errors, NoSuchRun);
     pyo3::import_exception!(clusterluck._errors, RunEnded);
+    pyo3::import_exception!(clusterluck._errors, RunExpired);
     pyo3::import_exception!(clusterluck._errors, RunFailed);
 }
 
@@ -81,6 +82,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
         py.get_type::<errors::InputDiffers>(),
         py.get_type::<errors::NoSuchRun>(),
         py.get_type::<errors::RunEnded>(),
+        py.get_type::<errors::RunExpired>(),
         py.get_type::<errors::RunFailed>(),
     ];
     serving::import_context(py)?;

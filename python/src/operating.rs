@@ -89,8 +89,12 @@ impl Queue {
 }
 
 pub(crate) fn filter((status, label, prefix, since, until): Conditions) -> PyResult<Filter> {
-    let status = status.map(|status| named::<Status>("status", &status)).transpose()?;
-    let filter = status.into_iter().fold(Filter::new().prefix(&prefix), Filter::status);
+    let filter = Filter::new().prefix(&prefix);
+    let filter = match status.as_deref() {
+        Some("open") => filter.open(),
+        Some(status) => filter.status(named::<Status>("status", status)?),
+        None => filter,
+    };
     let filter = label.as_deref().into_iter().fold(filter, Filter::label);
     let filter = since.map(system_time).transpose()?.into_iter().fold(filter, Filter::since);
     Ok(until.map(system_time).transpose()?.into_iter().fold(filter, Filter::until))

@@ -91,6 +91,10 @@ impl Runs {
         self.control(py, key, Run::delete, timeout)
     }
 
+    fn discard_set_aside(&self, py: Python<'_>, key: String, timeout: f64) -> PyResult<Job> {
+        self.control(py, key, Run::discard_set_aside, timeout)
+    }
+
     fn pause(&self, py: Python<'_>, key: String, timeout: f64) -> PyResult<Job> {
         self.control(py, key, Run::pause, timeout)
     }
@@ -122,8 +126,8 @@ impl Runs {
         Ok(self.cursor(py, Source::Matching(self.selection(conditions)?, Vec::new().into_iter())))
     }
 
-    /// `action` is `Cancel`, `Terminate` or `Delete`.
-    fn end_all(
+    /// `action` names one without choices, such as `Cancel`.
+    fn change_all(
         &self,
         py: Python<'_>,
         conditions: Conditions,

@@ -43,6 +43,7 @@ pub(crate) enum Cause {
     IdempotencyKeyReused,
     InputDiffers,
     RunEnded,
+    RunExpired,
     NoResult,
     TooLarge,
     WrongContentType,
@@ -72,9 +73,11 @@ impl Cause {
             Self::NoRoute | Self::NoRun => StatusCode::NOT_FOUND,
             Self::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
             Self::TooSlow => StatusCode::REQUEST_TIMEOUT,
-            Self::IdempotencyKeyReused | Self::InputDiffers | Self::RunEnded | Self::NoResult => {
-                StatusCode::CONFLICT
-            }
+            Self::IdempotencyKeyReused
+            | Self::InputDiffers
+            | Self::RunEnded
+            | Self::RunExpired
+            | Self::NoResult => StatusCode::CONFLICT,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::WrongContentType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::HandlerError => StatusCode::UNPROCESSABLE_ENTITY,

@@ -314,6 +314,7 @@ impl From<Error> for Problem {
             Error::NotFound => Cause::NoRun,
             Error::InputDiffers => Cause::InputDiffers,
             Error::Ended(_) => Cause::RunEnded,
+            Error::Expired => Cause::RunExpired,
             Error::TooLarge { .. } => Cause::TooLarge,
             Error::Backlog => Cause::Overloaded,
             Error::Failed(failure) => {

@@ -30,7 +30,7 @@
 //!
 //! A *run* is one key of a [`durable`] store, and its *journal* is a log in that key's state. The function runs on the key's
 //! leader. After a crash or a wait it runs again from the top, and operations that are in the journal return their recorded
-//! results. They are matched by name, so a deploy may add, remove and reorder them, or else the run pauses.
+//! results. They are matched by name, and a run pauses if a deploy changes them without a [patch](Workflow::patched).
 //!
 //! **Outside its steps the function must depend only on its input and on the results of its operations.** A simulation checks that.
 //!
@@ -82,6 +82,7 @@ pub use format::journal::{Entry, Progress, Sort};
 pub use format::payload::Payload;
 pub use format::pending::Pending;
 pub use format::rewind::{Resume, ResumeDetails, Resumed};
+pub use format::set_aside::SetAside;
 pub use format::summary::{RunInfo, Stage, Status, Summary, Warning};
 pub use format::task::TASK_PREFIX;
 pub use format::timetable::{Overlap, PastRun, Timetable};
@@ -97,7 +98,7 @@ pub use server::exported::ExportedRun;
 #[doc(hidden)]
 pub use server::survey::disagreements;
 pub use server::views::UNINDEXED_PREFIX;
-pub use server::{PAUSED_REMINDER, WARNING_INDEX};
+pub use server::{PAUSED_REMINDER, SET_ASIDE_INDEX, WARNING_INDEX};
 
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}

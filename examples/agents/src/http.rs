@@ -131,7 +131,7 @@ impl IntoResponse for Rejection {
     fn into_response(self) -> Response {
         let status = match self.0 {
             Error::NotFound => StatusCode::NOT_FOUND,
-            Error::InputDiffers | Error::Ended(_) => StatusCode::CONFLICT,
+            Error::InputDiffers | Error::Expired | Error::Ended(_) => StatusCode::CONFLICT,
             Error::Store(_) => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,
         };

@@ -24,6 +24,7 @@ from clusterluck._errors import (
     NoSuchRun,
     Refused,
     RunEnded,
+    RunExpired,
     RunFailed,
 )
 from clusterluck._events import Event
@@ -86,6 +87,7 @@ __all__ = [
     "RowsDropped",
     "Run",
     "RunEnded",
+    "RunExpired",
     "RunFailed",
     "RunStatus",
     "RunSummary",

@@ -1,7 +1,7 @@
 """The runs of workflows for asyncio."""
 
 from collections.abc import AsyncIterator, Iterable
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, Generic, Literal, TypeVar, overload
 
 from clusterluck import _native, _operating, _runs, _values
 from clusterluck._aio_durable import Wait, _Items
@@ -22,7 +22,7 @@ class Run(Generic[T]):
         self._runs, self._wait, self._key, self._of = runs, wait, key, of
 
     async def start(self, input: object = None, *, timeout: float = TIMEOUT) -> bool:
-        """Starts the run. It is safe to repeat: it then returns `False`, or raises `InputDiffers`."""
+        """Starts the run. It is safe to repeat: it then returns `False`, or raises `InputDiffers` or `RunExpired`."""
         return await self._wait(self._runs.start(self._key, _values.dump(input), timeout).begin) == "true"
 
     async def result(self, *, timeout: float | None = None) -> T:
@@ -53,6 +53,10 @@ class Run(Generic[T]):
     async def retry(self, *, timeout: float = TIMEOUT) -> bool:
         """Resumes a paused run, replays a waiting one, and retries failing operations now. Otherwise `False`."""
         return await self._wait(self._runs.retry(self._key, timeout).begin) == "true"
+
+    async def discard_set_aside(self, *, timeout: float = TIMEOUT) -> bool:
+        """Deletes the starts and signals that were set aside for this key. `False` if it has none."""
+        return await self._wait(self._runs.discard_set_aside(self._key, timeout).begin) == "true"
 
     async def accept(self, *, timeout: float = TIMEOUT) -> bool:
         """Resumes a run that has diverged, or could not undo its work. Otherwise `False`."""
@@ -154,15 +158,19 @@ class Selection:
 
     async def cancel(self) -> Tally:
         """As `Run.cancel`."""
-        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Cancel", self._id).begin))
+        return _operating.tally(await self._wait(self._runs.change_all(self._conditions, "Cancel", self._id).begin))
 
     async def terminate(self) -> Tally:
         """As `Run.terminate`."""
-        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Terminate", self._id).begin))
+        return _operating.tally(await self._wait(self._runs.change_all(self._conditions, "Terminate", self._id).begin))
+
+    async def accept(self) -> Tally:
+        """As `Run.accept`. A run whose input has an unknown field stays paused."""
+        return _operating.tally(await self._wait(self._runs.change_all(self._conditions, "Accept", self._id).begin))
 
     async def delete(self) -> Tally:
         """As `Run.delete`."""
-        return _operating.tally(await self._wait(self._runs.end_all(self._conditions, "Delete", self._id).begin))
+        return _operating.tally(await self._wait(self._runs.change_all(self._conditions, "Delete", self._id).begin))
 
     async def resume(
         self,
@@ -216,7 +224,7 @@ class Workflows(Kind[Run[T]]):
     def matching(
         self,
         *,
-        status: RunStatus | None = None,
+        status: RunStatus | Literal["open"] | None = None,
         label: str | None = None,
         prefix: str = "",
         since: Time | None = None,

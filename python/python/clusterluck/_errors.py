@@ -104,6 +104,10 @@ class RunEnded(CallFailed):
         return str(self.args[2])
 
 
+class RunExpired(CallFailed):
+    """The key has had a run, which has expired. Nothing was started. `delete` frees the key."""
+
+
 class RunFailed(CallFailed):
     """The run has ended without a result. Its steps may have taken effect."""
 

@@ -1,7 +1,7 @@
 """The runs of workflows, for callers that wait for their results."""
 
 from collections.abc import Iterable, Iterator
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, Generic, Literal, TypeVar, overload
 
 from clusterluck import _native, _operating, _runs, _values
 from clusterluck._durable import _Items, run
@@ -32,7 +32,7 @@ class Run(Generic[T]):
     def start(self, input: object = None, *, timeout: float = TIMEOUT) -> bool:
         """Starts the run, and returns when that is committed.
 
-        A key starts once, so this is safe to repeat: it then returns `False`, or raises `InputDiffers`.
+        A key starts once, so this is safe to repeat: it then returns `False`, or raises `InputDiffers` or `RunExpired`.
         """
         return run(self._runs.start(self._key, _values.dump(input), timeout)) == "true"
 
@@ -73,6 +73,10 @@ class Run(Generic[T]):
     def retry(self, *, timeout: float = TIMEOUT) -> bool:
         """Resumes a paused run, replays a waiting one, and retries failing operations now. Otherwise `False`."""
         return run(self._runs.retry(self._key, timeout)) == "true"
+
+    def discard_set_aside(self, *, timeout: float = TIMEOUT) -> bool:
+        """Deletes the starts and signals that were set aside for this key. `False` if it has none."""
+        return run(self._runs.discard_set_aside(self._key, timeout)) == "true"
 
     def accept(self, *, timeout: float = TIMEOUT) -> bool:
         """Resumes a run that has diverged, or could not undo its work. Otherwise `False`."""
@@ -194,15 +198,19 @@ class Selection:
 
     def cancel(self) -> Tally:
         """As `Run.cancel`."""
-        return _operating.tally(run(self._runs.end_all(self._conditions, "Cancel", self._id)))
+        return _operating.tally(run(self._runs.change_all(self._conditions, "Cancel", self._id)))
 
     def terminate(self) -> Tally:
         """As `Run.terminate`."""
-        return _operating.tally(run(self._runs.end_all(self._conditions, "Terminate", self._id)))
+        return _operating.tally(run(self._runs.change_all(self._conditions, "Terminate", self._id)))
+
+    def accept(self) -> Tally:
+        """As `Run.accept`. A run whose input has an unknown field stays paused."""
+        return _operating.tally(run(self._runs.change_all(self._conditions, "Accept", self._id)))
 
     def delete(self) -> Tally:
         """As `Run.delete`."""
-        return _operating.tally(run(self._runs.end_all(self._conditions, "Delete", self._id)))
+        return _operating.tally(run(self._runs.change_all(self._conditions, "Delete", self._id)))
 
     def resume(
         self,
@@ -260,14 +268,15 @@ class Workflows(Kind[Run[T]]):
     def matching(
         self,
         *,
-        status: RunStatus | None = None,
+        status: RunStatus | Literal["open"] | None = None,
         label: str | None = None,
         prefix: str = "",
         since: Time | None = None,
         until: Time | None = None,
     ) -> Selection:
-        """The runs that meet all conditions. `since` and `until` limit their start.
+        """The runs that meet all conditions. The status `open` is any that has not ended.
 
+        `since` and `until` limit their start.
         Each is seconds since 1970, an aware `datetime`, or a text such as `2h` or `2026-01-31T09:00:00+02:00`.
         """
         return Selection(self._caller, self._kind, (status, label, prefix, since_1970(since), since_1970(until)))

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand, value_parser};
 use clusterluck::control::{self, PAGE_ITEMS_MAX, RUNS_MAX, RunChange, RunFilter};
 use clusterluck::workflow::{Overlap, Status};
 
-use self::bulk::{Change, Filter, Retry, Target};
+use self::bulk::{Change, Discard, Filter, Retry, Target};
 use self::documents::{Changed, Retried, Runs, Shown};
 use self::queues::Queue;
 use self::resume::Choices;
@@ -104,8 +104,8 @@ pub(crate) enum Workflow {
     },
     /// Resume paused runs, retry failing operations now, and replay runs that wait
     Retry(Retry),
-    /// Resume a run that has diverged, or could not undo its work; an effect may be repeated or stay
-    Accept(Run),
+    /// Resume runs that have diverged, or could not undo their work; an effect may be repeated or stay
+    Accept(Target),
     /// Let failed, cancelled or terminated runs go on from where they ended; or end a pause
     Resume {
         #[command(flatten)]
@@ -129,6 +129,8 @@ pub(crate) enum Workflow {
     Terminate(Target),
     /// Delete runs with their children; those that have not ended are terminated first
     Delete(Target),
+    /// Delete the starts and signals that were set aside
+    Discard(Discard),
     /// Have a schedule start no runs until it is resumed
     Pause(Run),
     /// Have a schedule start a run now
@@ -195,7 +197,8 @@ impl Workflow {
                 run.change(&session, signal, idempotency_key).await.map(answer)
             }
             Self::Retry(retry) => retry.run(&session).await,
-            Self::Accept(run) => run.change(&session, RunChange::Accept, None).await.map(answer),
+            Self::Accept(target) => target.change(&session, Change::Accept).await,
+            Self::Discard(discard) => discard.run(&session).await,
             Self::Resume { target, choices } => target.change(&session, Change::Resume(choices, None)).await,
             Self::Rewind { target, to, choices } => {
                 target.change(&session, Change::Resume(choices, Some(to))).await
@@ -277,6 +280,7 @@ pub(crate) enum Search {
 impl Search {
     pub(crate) fn new(kind: Option<String>, filter: RunFilter, after: Option<String>, limit: u32) -> Self {
         let is_listed = filter.prefix.is_empty()
+            && filter.status.as_deref() != Some(RunFilter::OPEN)
             && filter.since_ms.or(filter.until_ms).is_none()
             && (filter.status.is_none() || filter.label.is_none());
         match is_listed {
@@ -313,6 +317,8 @@ pub(crate) fn outcome(command: &control::ChangeRun, changed: bool) -> Result<Cha
         RunChange::Terminate => format!("terminated {run}"),
         RunChange::Delete if changed => format!("deleted {run}; its children follow in a moment"),
         RunChange::Delete => format!("there is no run {run}"),
+        RunChange::DiscardSetAside if changed => format!("discarded the messages that {run} had set aside"),
+        RunChange::DiscardSetAside => format!("{run} has set no message aside"),
         RunChange::Pause if changed => format!("paused the schedule {run}; its runs go on"),
         RunChange::Pause => format!("the schedule {run} was already paused"),
         RunChange::RunNow if changed => format!("the schedule {run} starts a run"),
@@ -370,7 +376,7 @@ pub(crate) fn checked(typed: &str) -> Result<String> {
 }
 
 fn statuses() -> Vec<&'static str> {
-    Status::ALL.iter().map(|status| status.name()).collect()
+    Status::ALL.iter().map(|status| status.name()).chain([RunFilter::OPEN]).collect()
 }
 
 /// How long one request stays open. It is below the patience of [`ask`].

@@ -119,6 +119,22 @@ async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
     a_divergence_is_shown_and_accepted(&place, &entry, &shop).await;
 }
 
+async fn a_rejected_signal_is_reported_until_it_is_discarded(node: &Node<'_>, shop: &Cluster) {
+    let late = async |wf: Workflow, (): ()| {
+        let payroll = wf.get(clusterluck::workflow::names::Flow::<(), ()>::named("payrolls")).key("may");
+        wf.send_to(&payroll, Signal::named("bonus"), &4_711).await
+    };
+    declare(shop, "bonuses", Kind::new(late));
+    data(node, "start bonuses ada --wait").await;
+    let doctor = async || node.run(&["doctor", "--timeout", "60s"]).await.out;
+    eventually("doctor reports the signal", async || doctor().await.contains("workflow-set-aside")).await;
+    let rows =
+        node.run(&["durable", "rows", "--", "workflow:payrolls", "may", "set_aside.messages"]).await.out;
+    assert!(rows.contains("4711") && rows.contains("already ended"), "{rows}");
+    assert_eq!(data(node, "discard payrolls --yes").await["changed"], 1);
+    assert!(!doctor().await.contains("workflow-set-aside"));
+}
+
 async fn a_divergence_is_shown_and_accepted(place: &Place, node: &Node<'_>, shop: &Cluster) {
     static IS_FLIPPED: AtomicBool = AtomicBool::new(false);
     let payroll = async |wf: Workflow, (): ()| {
@@ -151,8 +167,11 @@ async fn a_divergence_is_shown_and_accepted(place: &Place, node: &Node<'_>, shop
     for part in ["v1.2, strict rules", r#"→ "<b>ada""#, "✗ set aside go", "`workflow accept`"] {
         assert!(drawn.contains(part), "no {part} in {drawn}");
     }
-    data(node, "accept payrolls may").await;
+    assert_eq!(data(node, "count payrolls --status open").await, json!({"count": 2}));
+    assert_eq!(data(node, "list payrolls --status open").await["runs"].as_array().unwrap().len(), 2);
+    assert_eq!(data(node, "accept payrolls --status paused --prefix m --yes").await["changed"], 1);
     assert_eq!(data(node, "result payrolls may").await, json!({"result": null}));
+    a_rejected_signal_is_reported_until_it_is_discarded(node, shop).await;
 
     let page = Page::at(&node.port, place, &["--timeout", "60s"]).await;
     let Some(mut browser) = Browser::start(place).await else { return };

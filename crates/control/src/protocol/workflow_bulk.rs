@@ -9,7 +9,7 @@ use super::workflows::ResumeChoices;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct RunFilter {
-    /// Their status, such as `failed`.
+    /// Their status, such as `failed`, or [`OPEN`](Self::OPEN).
     pub status: Option<String>,
     /// Their label.
     pub label: Option<String>,
@@ -19,6 +19,11 @@ pub struct RunFilter {
     pub since_ms: Option<u64>,
     /// They were started before this time.
     pub until_ms: Option<u64>,
+}
+
+impl RunFilter {
+    /// In place of a status, all runs that have not ended.
+    pub const OPEN: &str = "open";
 }
 
 /// Lists a page of the runs that match, by kind. It may be short or empty before the end, because the node limits how many it examines.
@@ -77,6 +82,10 @@ pub enum RunsAction {
     Resume(ResumeChoices),
     /// As [`RunChange::Retry`](crate::RunChange::Retry).
     Retry,
+    /// As [`RunChange::Accept`](crate::RunChange::Accept).
+    Accept,
+    /// As [`RunChange::DiscardSetAside`](crate::RunChange::DiscardSetAside).
+    DiscardSetAside,
 }
 
 /// What has happened to a page of runs.

@@ -244,6 +244,8 @@ pub enum RunChange {
     RunNow,
     /// Gives a schedule this policy for overlap, such as `skip`.
     SetOverlap(String),
+    /// Deletes the starts and signals that were set aside for its key.
+    DiscardSetAside,
 }
 
 /// Resumes or rewinds a run that has ended, or ends a pause.

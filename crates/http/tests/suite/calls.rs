@@ -284,19 +284,11 @@ fn a_caller_without_credentials_gets_401_and_the_document_names_their_places() {
 #[tokio::test]
 async fn a_kind_remembers_its_idempotency_keys_for_its_own_time() {
     const METERS: Server<Account> = Server::named("meters");
-    const PAIRS: Flow<(), ()> = Flow::named("pairs");
-    const TICK: Signal<()> = Signal::named("tick");
     let day = 86_400 * clusterluck::sim::SECOND;
-    let pair = workflow::Kind::new(async |wf: Workflow, ()| {
-        wf.receive(TICK).await?;
-        wf.receive(TICK).await
-    });
     let app =
         App::new().server(ACCOUNTS).server_with(METERS, durable::Kind::default().idempotency_ttl(7 * day));
-    let test = app.workflow_with(PAIRS, pair.idempotency_ttl(7 * day)).test().start().await.unwrap();
+    let test = app.test().start().await.unwrap();
     let add = |kind: Server<Account>, key: &str| test.get(kind).key(key).add(1.into(), None);
-    let run = test.get(PAIRS).key("a");
-    run.start(&()).await.unwrap();
     for (after_a_day, after_a_week) in [(1, 1), (2, 1), (3, 2)] {
         assert_eq!(add(ACCOUNTS, "a").idempotency_key("17").await.unwrap().ok(), Some(after_a_day.into()));
         assert_eq!(add(METERS, "a").idempotency_key("17").await.unwrap().ok(), Some(after_a_week.into()));
@@ -304,9 +296,7 @@ async fn a_kind_remembers_its_idempotency_keys_for_its_own_time() {
         assert!(both.await.unwrap().is_ok());
         let balance = test.get(ACCOUNTS).key("b").add(0.into(), None).await.unwrap();
         assert_eq!(balance.ok(), Some(after_a_week.into()));
-        run.send(TICK, &()).idempotency_key("17").await.unwrap();
         test.skip(5 * day).await;
         pass(20).await;
-        assert_eq!(run.describe().await.unwrap().status.has_ended(), after_a_week == 2);
     }
 }

@@ -1,5 +1,7 @@
 //! Starts, signals, results and cancellations.
 
+use clusterluck::app::prelude::App;
+
 use super::service::*;
 
 const START: &str = "PUT /workflows/orders/a";
@@ -32,6 +34,21 @@ fn a_run_starts_once_takes_each_signal_once_and_has_its_view() {
         with_view.as_object_mut().unwrap().remove("view");
         assert_eq!(Http::open(node.http().workflow(ORDERS)).ask(SHOW, "").await.json(), with_view);
     });
+}
+
+#[tokio::test]
+async fn a_signal_counts_once_for_days_and_an_expired_key_does_not_start() {
+    let test = App::new().workflow(ORDERS, order).signal(ORDERS, SHIPPED).test().start().await.unwrap();
+    let http = Http::open(test.http().workflow(ORDERS).signal(ORDERS, SHIPPED));
+    let day = 86_400 * clusterluck::sim::SECOND;
+    http.ask(START, r#"{"price": 1}"#).await.is(201, "");
+    for parcel in [r#""x""#, r#""x""#, r#""y""#] {
+        http.ask_with(SHIP, &[("idempotency-key", parcel)], parcel).await.is(202, "");
+        test.skip(3 * day).await;
+    }
+    http.ask("GET /workflows/orders/a/result", "").await.is(200, r#""xy""#);
+    test.skip(30 * day).await;
+    http.ask(START, r#"{"price": 1}"#).await.fails(409, "run-expired").says("`delete`");
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub(super) const NOTES: Field<Log<String>> = field!(ACCOUNTS, notes);
 pub(super) const ORDERS: Flow<Order, String> = Flow::named("orders");
 pub(super) const JOBS: Flow<u32, Option<u32>> = Flow::named("jobs");
 const STAGE: View<String> = ORDERS.view();
-const SHIPPED: Signal<String> = Signal::named("shipped");
+pub(super) const SHIPPED: Signal<String> = Signal::named("shipped");
 const DOUBLE: Task<u32, Option<u32>> = Task::named("double");
 
 #[derive(Default, Serialize, Deserialize, Wire)]
@@ -95,7 +95,7 @@ impl Account {
     }
 }
 
-async fn order(wf: Workflow, order: Order) -> Result<String, Failure> {
+pub(super) async fn order(wf: Workflow, order: Order) -> Result<String, Failure> {
     if order.price.is_zero() {
         return Err(Failure::permanent("/secret/path"));
     }

@@ -10,7 +10,6 @@ mod stuck;
 pub(super) mod tasks;
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -110,19 +109,14 @@ impl DurableLayer {
     async fn change_run(self: Arc<Self>, command: ChangeRun) -> Result<bool, Failure> {
         let ChangeRun { kind, key, change, wait_ms, idempotency_key } = command;
         let run = self.spawned(&kind).await?.key(&key);
-        let value = async |signal: Option<&str>, json: &str| {
-            let unsent = |reason: &dyn Display| invalid(format_args!("nothing was sent: {reason}"));
-            let value = Value::parse_exact(json).map_err(|error| unsent(&error))?;
-            match run.unknown_field(signal, &value).await.map_err(|error| failure(&kind, &key, error))? {
-                Some(field) => Err(unsent(&format!("unknown field `{field}`"))),
-                None => Ok(value),
-            }
+        let value = |json: &str| {
+            Value::parse_exact(json).map_err(|error| invalid(format_args!("nothing was sent: {error}")))
         };
         let limits = (within(wait_ms), idempotency_key);
         let changed = match change {
-            RunChange::Start(input) => limited(run.start(&value(None, &input).await?), limits).await,
+            RunChange::Start(input) => limited(run.start(&value(&input)?), limits).await,
             RunChange::Signal(name, json) => {
-                limited(run.signal(&name, &value(Some(&name), &json).await?), limits).await.map(|()| true)
+                limited(run.signal(&name, &value(&json)?), limits).await.map(|()| true)
             }
             RunChange::Cancel => limited(run.cancel(), limits).await,
             RunChange::Terminate => limited(run.terminate(), limits).await,
@@ -132,6 +126,7 @@ impl DurableLayer {
                 retried => retried,
             },
             RunChange::Delete => limited(run.delete(), limits).await,
+            RunChange::DiscardSetAside => limited(run.discard_set_aside(), limits).await,
             RunChange::Pause => limited(run.pause(), limits).await,
             RunChange::RunNow => limited(run.run_now(), limits).await,
             RunChange::SetOverlap(name) => {

@@ -61,10 +61,9 @@ where
             Box::pin(Workflow::new(execution).run(input, move |workflow, input| function(workflow, input)))
         });
         let input = InputType {
-            fits: Payload::check_exact::<I>,
+            check: Check::of::<I>(),
             canonical: |input, system| Payload::of(&input.decode_in::<I>(system)?),
             replacing: Payload::replacing::<I>,
-            unknown_field: Payload::field_unknown_to::<I>,
         };
         Self { settings: Settings::new(function, input, Readers::default().with::<I>()), types: PhantomData }
     }
@@ -76,11 +75,10 @@ where
         self
     }
 
-    /// Declares a signal. A kind that declares any rejects other names, and values of other types. Otherwise such a value is
-    /// stored, and the wait that it does not fit sets it aside.
+    /// Declares a signal. A kind that declares any rejects other names, values of other types and unknown fields. Otherwise such
+    /// a value is stored, and the wait that it does not fit sets it aside.
     pub fn accepting<T: Serialize + DeserializeOwned>(mut self, signal: names::Signal<T>) -> Self {
-        let check = Check { fits: Payload::check_exact::<T>, unknown_field: Payload::field_unknown_to::<T> };
-        self.settings.signals.insert(signal.name().to_owned(), check);
+        self.settings.signals.insert(signal.name().to_owned(), Check::of::<T>());
         self.read_back::<T>()
     }
 
@@ -110,7 +108,7 @@ where
         self
     }
 
-    /// As [`durable::Kind::idempotency_ttl`], for signals and commands. A run that is deleted or expires frees its keys earlier.
+    /// As [`durable::Kind::idempotency_ttl`], for commands such as a rewind. The idempotency key of a signal lasts as long as its run.
     pub fn idempotency_ttl(mut self, time: Duration) -> Self {
         self.settings.idempotency_ttl = Some(time);
         self
@@ -167,9 +165,11 @@ where
         self
     }
 
-    /// How long a run is kept after its end. Then its key can be started again. Default 30 days. A change applies to runs that end later.
+    /// How long a run is kept after its end. Then its key can be started again. A change applies to runs that end later.
+    ///
+    /// By default a run is kept for 30 days, and its key then stays used: a start fails as [`Error::Expired`](crate::Error::Expired).
     pub fn retention(mut self, time: Duration) -> Self {
-        self.settings.retention = time;
+        self.settings.retention = Some(time);
         self
     }
 
@@ -198,7 +198,7 @@ where
         self
     }
 
-    /// How long a signal from a handler or another run waits for the start of its run. Then it is dropped and reported. Default a day.
+    /// How long a signal from a handler or another run waits for the start of its run. Then it is [set aside](crate::Run::set_aside). Default a day.
     pub fn early_signals(mut self, time: Duration) -> Self {
         self.settings.early_signals = time;
         self

@@ -73,6 +73,11 @@ impl<I, O> Workflows<I, O> {
     pub fn warnings(&self) -> Query<(SystemTime, String), String> {
         self.runs.index(server::WARNING_INDEX)
     }
+
+    /// The keys that have [set messages aside](Run::set_aside), each with the time of the latest and a text for people.
+    pub fn set_aside(&self) -> Query<(SystemTime, String), String> {
+        self.runs.index(server::SET_ASIDE_INDEX)
+    }
 }
 
 impl<I, O> Clone for Workflows<I, O> {

@@ -27,7 +27,7 @@ impl<I, O> Run<I, O> {
         self.control(Control::Retry)
     }
 
-    /// Resumes a run that is paused for a divergence, a lost call, or a saga that could not undo its work. **Read its reason and its journal first.**
+    /// Resumes a run that is paused for a divergence, a lost call, an unknown field of its input, or a saga that could not undo its work. **Read its reason and its journal first.**
     ///
     /// An effect may then be repeated, or stay uncompensated. It accepts only that reason, so the run may pause again for another.
     /// The journal records it, except that a lost call simply counts as not made. A [resume](Self::resume) accepts nothing.
@@ -63,9 +63,15 @@ impl<I, O> Run<I, O> {
     }
 
     /// Deletes the run with its input, journal and progress, and moments later its children. One that has not ended is
-    /// [terminated](Self::terminate) first. The result is whether there was one. A new run can then use its key.
+    /// [terminated](Self::terminate) first. The result is whether there was one. A new run can then use its key,
+    /// also an [expired](crate::Error::Expired) one, and its steps have other idempotency keys.
     pub fn delete(&self) -> Command<bool> {
         self.control(Control::Delete).after_lookup(self.address().call(Describe))
+    }
+
+    /// Deletes the messages that were [set aside](Self::set_aside) for this key. The result is whether it had any.
+    pub fn discard_set_aside(&self) -> Command<bool> {
+        self.control(Control::DiscardSetAside)
     }
 
     /// Has a schedule start no runs until it is [resumed](Self::resume). The result is `false` if it was paused already.

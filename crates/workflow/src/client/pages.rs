@@ -13,6 +13,7 @@ use crate::format::error::Error;
 use crate::format::filter::Filter;
 use crate::format::journal::{since_1970_ms, time};
 use crate::format::summary::Status;
+use crate::server::exported::has_run;
 
 /// Where a page begins.
 #[derive(Clone, Default)]
@@ -21,6 +22,13 @@ pub(super) struct Position {
     after: Option<String>,
     /// With a label, the latest time at which a run had got it when the first page was read. With only times, the start of the last run.
     time_ms: Option<u64>,
+}
+
+/// Whether a page has the keys without a run: expired ones, and those with only early signals or messages that were set aside.
+#[derive(Clone, Copy)]
+pub(super) enum BareKeys {
+    Included,
+    Skipped,
 }
 
 impl Position {
@@ -46,25 +54,36 @@ impl Position {
         kind: &Workflows<(), ()>,
         filter: &Filter,
         limit: usize,
+        bare_keys: BareKeys,
     ) -> Result<(Vec<String>, Option<Self>), Error> {
-        let (keys, next) = match (&filter.label, filter.status) {
+        let (keys, next) = match (&filter.label, filter.status.and(filter.statuses().next())) {
             (Some(label), _) => self.by_label(kind, label, limit).await?,
+            _ if filter.spans_statuses() => self.by_start(kind, filter, limit).await?,
             (None, Some(status)) => self.in_index(started(kind, status, filter, 0), limit).await?,
-            (None, None) if filter.has_times() => self.by_start(kind, filter, limit).await?,
-            (None, None) => self.by_key(kind, &filter.prefix, limit).await?,
+            (None, None) => return self.by_key(kind, &filter.prefix, limit, bare_keys).await,
         };
         let has_more = keys.len() >= limit;
         Ok((keys, has_more.then_some(next)))
     }
 
-    async fn by_key(&self, kind: &Workflows<(), ()>, prefix: &str, limit: usize) -> Result<Page, Error> {
+    async fn by_key(
+        &self,
+        kind: &Workflows<(), ()>,
+        prefix: &str,
+        limit: usize,
+        bare_keys: BareKeys,
+    ) -> Result<(Vec<String>, Option<Self>), Error> {
         let mut keys = kind.runs.keys(prefix);
         if let Some(after) = &self.after {
             keys = keys.after(after);
         }
-        let keys = keys.take(limit).await?;
-        let after = keys.last().cloned();
-        Ok((keys, Self { after, time_ms: None }))
+        let keys = match bare_keys {
+            BareKeys::Included => keys.take(limit).await?.into_iter().map(|key| (key, true)).collect(),
+            BareKeys::Skipped => keys.take_judged(limit, has_run).await?,
+        };
+        let last = keys.last().filter(|_| keys.len() >= limit);
+        let next = last.map(|(key, _)| Self { after: Some(key.clone()), time_ms: None });
+        Ok((keys.into_iter().filter_map(|(key, is_wanted)| is_wanted.then_some(key)).collect(), next))
     }
 
     /// A run that gets its label again moves to the end of the index. So that end is fixed by the first page.
@@ -81,17 +100,14 @@ impl Position {
         Ok((keys, Self { time_ms: Some(latest_ms), ..next }))
     }
 
-    /// Merges all statuses. A run may move from a status that is still to be read to one that has been read, so each is read twice.
+    /// Merges the filter's statuses. A run may move from a status that is still to be read to one that has been read, so each is read twice.
     async fn by_start(&self, kind: &Workflows<(), ()>, filter: &Filter, limit: usize) -> Result<Page, Error> {
         let mut runs = BTreeSet::new();
         for _ in 0..2 {
             let mut reads = Vec::new();
-            for &status in Status::ALL {
-                if status != Status::Scheduled {
-                    reads.push(
-                        self.next_started(started(kind, status, filter, self.time_ms.unwrap_or(0)), limit),
-                    );
-                }
+            for status in filter.statuses() {
+                reads
+                    .push(self.next_started(started(kind, status, filter, self.time_ms.unwrap_or(0)), limit));
             }
             runs.extend(try_join_all(reads).await?.into_iter().flatten());
         }

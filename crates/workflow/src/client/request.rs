@@ -74,6 +74,7 @@ pub struct Command<T> {
     older: Option<DurableCall<Result<T, Error>>>,
     /// It waits for the run's start first, if `call` would succeed without a run.
     lookup: Option<Box<DurableCall<Result<Payload, Error>>>>,
+    is_start: bool,
 }
 
 #[derive(Debug)]
@@ -87,7 +88,7 @@ type Read<T> = fn(&Payload) -> Result<T, Error>;
 
 impl<T> Command<T> {
     pub(crate) fn of(call: DurableCall<Result<T, Error>>) -> Self {
-        Self { call: Ok(Call::Plain(call)), older: None, lookup: None }
+        Self { call: Ok(Call::Plain(call)), older: None, lookup: None, is_start: false }
     }
 
     /// For a reply with field names. `older` only asks for a stored receipt.
@@ -96,11 +97,16 @@ impl<T> Command<T> {
         read: Read<T>,
         older: DurableCall<Result<T, Error>>,
     ) -> Self {
-        Self { call: Ok(Call::Named(call, read)), older: Some(older), lookup: None }
+        Self { call: Ok(Call::Named(call, read)), older: Some(older), lookup: None, is_start: false }
     }
 
     pub(super) fn failed(error: Error) -> Self {
-        Self { call: Err(error), older: None, lookup: None }
+        Self { call: Err(error), older: None, lookup: None, is_start: false }
+    }
+
+    /// It starts a run or a schedule, so its key may have expired.
+    pub(super) fn starting(self) -> Self {
+        Self { is_start: true, ..self }
     }
 
     /// Waits first for a start that is on its way to the run.
@@ -116,11 +122,12 @@ impl<T> Command<T> {
         });
         let older = self.older.map(|call| call.timeout(timeout));
         let lookup = self.lookup.map(|call| Box::new(call.timeout(timeout)));
-        Self { call, older, lookup }
+        Self { call, older, lookup, ..self }
     }
 
     /// As [`DurableCall::idempotency_key`], for a signal that its sender may repeat.
     ///
+    /// That of a signal lasts as long as its run: through restarts, and after its end until it expires.
     /// [`Error::NotFound`], [`Error::Backlog`] and [`Error::Invalid`] leave the key unused, so that a repetition can succeed.
     /// A run that is deleted or expires frees its idempotency keys for the next run, except that of the deletion itself.
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
@@ -130,7 +137,7 @@ impl<T> Command<T> {
             Call::Plain(call) => Call::Plain(call.idempotency_key(key)),
             Call::Named(call, read) => Call::Named(call.idempotency_key(key), read),
         });
-        Self { call, older, lookup: self.lookup }
+        Self { call, older, ..self }
     }
 }
 
@@ -148,6 +155,7 @@ impl<T: 'static> IntoFuture for Command<T> {
         });
         let older = self.older.map(IntoFuture::into_future);
         let lookup = self.lookup.map(|call| after_start(*call));
+        let is_start = self.is_start;
         Box::pin(async move {
             if let Some(lookup) = lookup {
                 let _present_or_not = lookup.await.map_err(|error| match error {
@@ -156,11 +164,12 @@ impl<T: 'static> IntoFuture for Command<T> {
                     error => error,
                 })?;
             }
+            let convert = |error: Error| if is_start { error.of_start() } else { error };
             let older = match (call?.await, older) {
                 (Err(durable::Error::IdempotencyKeyReused), Some(older)) => older,
-                (reply, _) => return reply?,
+                (reply, _) => return reply?.map_err(convert),
             };
-            older.await?
+            older.await?.map_err(convert)
         })
     }
 }

@@ -6,7 +6,7 @@ use futures_util::{StreamExt, stream};
 
 use crate::client::Workflows;
 use crate::client::commands::Registration;
-use crate::client::pages::Position;
+use crate::client::pages::{BareKeys, Position};
 use crate::format::command::{Applied, CommandId};
 use crate::format::error::Error;
 use crate::format::filter::{Action, Filter};
@@ -132,7 +132,7 @@ impl Selection {
     /// [`Error::Store`]. The next call reads the same page.
     pub async fn next_page(&mut self, limit: usize) -> Result<Option<Vec<String>>, Error> {
         let Some(position) = &self.position else { return Ok(None) };
-        let (keys, next) = self.read(position, limit).await?;
+        let (keys, next) = self.read(position, limit, BareKeys::Skipped).await?;
         // The caller may want to keep these runs.
         self.begun.take_if(|begun| *begun == Begun::Erasure);
         self.position = next;
@@ -157,7 +157,8 @@ impl Selection {
     /// If it fails or is dropped before its last page, the store remembers that. The same action with the same filter then continues it, from
     /// any process, even if its times have moved. After that it is a new command, unless it has a [`command_id`](Self::command_id).
     ///
-    /// A deletion whose filter is only a prefix repeats until nothing is left, as [`durable::Durable::delete_prefix`] does.
+    /// A deletion whose filter is only a prefix repeats until nothing is left, as [`durable::Durable::delete_prefix`] does. It also frees
+    /// the [expired](Error::Expired) keys, which no other filter finds.
     ///
     /// # Errors
     ///
@@ -189,7 +190,8 @@ impl Selection {
         }
         let Some(position) = &self.position else { return Ok(false) };
         let is_first = position.is_first();
-        let (keys, next) = self.read(position, limit).await?;
+        let bare_keys = if action.reaches_bare_keys() { BareKeys::Included } else { BareKeys::Skipped };
+        let (keys, next) = self.read(position, limit, bare_keys).await?;
         match action {
             Action::Delete => self.delete_page(keys, is_first, next.is_none(), tally).await?,
             action => self.change_page(keys, action, next.is_none(), tally).await?,
@@ -261,7 +263,7 @@ impl Selection {
         while tally.refused == refused && !self.kind.runs.is_erased(&self.filter.prefix, passes).await? {
             let mut position = Some(Position::default());
             while let Some(current) = position {
-                let (keys, next) = self.read(&current, PAGE_RUNS).await?;
+                let (keys, next) = self.read(&current, PAGE_RUNS, BareKeys::Included).await?;
                 self.change(keys, &Action::Delete, None, tally).await?;
                 position = next;
             }
@@ -299,8 +301,9 @@ impl Selection {
         &self,
         position: &Position,
         limit: usize,
+        bare_keys: BareKeys,
     ) -> Result<(Vec<String>, Option<Position>), Error> {
-        let (mut keys, next) = position.read(&self.kind, &self.filter, limit.max(1)).await?;
+        let (mut keys, next) = position.read(&self.kind, &self.filter, limit.max(1), bare_keys).await?;
         keys.retain(|key| key.starts_with(&self.filter.prefix));
         if self.filter.label.is_some() && (self.filter.status.is_some() || self.filter.has_times()) {
             keys = self.described(keys).await?;

@@ -1,5 +1,6 @@
 //! A kind of workflows on one node, without its types.
 
+use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
@@ -24,7 +25,7 @@ use crate::execution::retry::Retry;
 use crate::execution::slots::Slots;
 use crate::execution::wave::Wave;
 use crate::format::error::Error;
-use crate::format::journal::check_name;
+use crate::format::journal::{Entry, check_name};
 use crate::format::payload::{Payload, Recorded};
 use crate::format::readers::Readers;
 use crate::format::summary::{RunInfo, Status};
@@ -55,19 +56,51 @@ pub(crate) struct Admission {
 
 pub(crate) type OfInput<T> = Box<dyn Fn(&Payload, &System) -> Option<T> + Send + Sync>;
 
-/// The functions that need the type of a declared signal.
+/// The functions that need the type of an input or a declared signal.
 pub(crate) struct Check {
-    pub(crate) fits: fn(&Payload, &System) -> Result<(), Error>,
-    pub(crate) unknown_field: fn(&Payload, &System) -> Option<String>,
+    fits: fn(&Payload, &System) -> Result<(), Error>,
+    unknown_field: fn(&Payload, &System) -> Option<String>,
+}
+
+/// Why a value is not of its type.
+pub(crate) enum Misfit {
+    /// The function would ignore this field.
+    UnknownField(String),
+    Type(Error),
+}
+
+impl Check {
+    pub(crate) fn of<T: Serialize + DeserializeOwned>() -> Self {
+        Self {
+            fits: |value, system| value.decode_whole::<T>(system).map(drop),
+            unknown_field: Payload::field_unknown_to::<T>,
+        }
+    }
+
+    pub(crate) fn misfit(&self, value: &Payload, system: &System) -> Option<Misfit> {
+        let error = (self.fits)(value, system).err()?;
+        Some((self.unknown_field)(value, system).map_or(Misfit::Type(error), Misfit::UnknownField))
+    }
+}
+
+impl Misfit {
+    /// `subject` names the value.
+    pub(crate) fn error(&self, subject: &str) -> Error {
+        match self {
+            Self::UnknownField(field) => {
+                Error::invalid(format_args!("{subject} has the unknown field `{field}`"))
+            }
+            Self::Type(error) => Error::invalid(format_args!("{subject} has another type: {error}")),
+        }
+    }
 }
 
 /// The functions that need the type of the input.
 pub(crate) struct InputType {
-    pub(crate) fits: fn(&Payload, &System) -> Result<(), Error>,
+    pub(crate) check: Check,
     /// An input as its type writes it.
     pub(crate) canonical: fn(&Payload, &System) -> Result<Payload, Error>,
     pub(crate) replacing: fn(&Payload, &Payload, Form, &System) -> Result<Payload, Error>,
-    pub(crate) unknown_field: fn(&Payload, &System) -> Option<String>,
 }
 
 /// A kind on one node, whatever its types.
@@ -86,7 +119,8 @@ pub(crate) struct Definition {
     pub(crate) blocking_steps: Slots,
     /// If its functions have a runtime of their own. They end with the node.
     pub(crate) isolated: Option<Tasks>,
-    pub(crate) retention: Duration,
+    /// If the program has set one.
+    pub(crate) retention: Option<Duration>,
     pub(crate) journal_limit: usize,
     pub(crate) checks_replay: bool,
     pub(crate) resources: Resources,
@@ -176,13 +210,20 @@ impl Definition {
         Some(place)
     }
 
-    pub(crate) fn check_signal(&self, Signal { name, value }: &Signal) -> Result<(), Error> {
+    /// Without `rejects_fields` it passes a signal with an unknown field.
+    pub(crate) fn check_signal(
+        &self,
+        Signal { name, value }: &Signal,
+        rejects_fields: bool,
+    ) -> Result<(), Error> {
         check_name(name).map_err(Error::invalid)?;
         value.check()?;
         match self.signals.get(name) {
-            Some(check) => (check.fits)(value, self.store.system()).map_err(|error| {
-                Error::invalid(format_args!("the signal `{name}` has another type: {error}"))
-            }),
+            Some(check) => match check.misfit(value, self.store.system()) {
+                Some(Misfit::UnknownField(_)) if !rejects_fields => Ok(()),
+                Some(misfit) => Err(misfit.error(&format!("the signal `{name}`"))),
+                None => Ok(()),
+            },
             None if self.signals.is_empty() => Ok(()),
             None => Err(Error::invalid(format_args!(
                 "`{}` has no signal `{name}`: expected {}",
@@ -196,14 +237,51 @@ impl Definition {
     pub(crate) fn unknown_field(&self, CheckFields { signal, value }: &CheckFields) -> Option<String> {
         match signal {
             Some(name) => (self.signals.get(name)?.unknown_field)(value, self.store.system()),
-            None => (self.input.unknown_field)(value, self.store.system()),
+            None => self.unknown_input_field(value),
         }
+    }
+
+    /// A panic of the type pauses the run when the function reads the input.
+    pub(crate) fn unknown_input_field(&self, input: &Payload) -> Option<String> {
+        match catch_unwind(AssertUnwindSafe(|| self.input.check.misfit(input, self.store.system())))
+            .ok()??
+        {
+            Misfit::UnknownField(field) => Some(field),
+            Misfit::Type(_) => None,
+        }
+    }
+
+    /// Why a wait for a `T` cannot take a signal. A later build may ignore a field, as it does in any stored value.
+    pub(crate) fn misfit<T: DeserializeOwned>(&self, signal: &Entry) -> Option<String> {
+        let (value, system) = (signal.result.as_ref().ok()?, self.store.system());
+        let misfit = || {
+            if let Err(error) = value.decode_in::<T>(system) {
+                return Some(format!("is no `{}`: {error}", type_name::<T>()));
+            }
+            if signal.mark.undeclared_by.as_ref() != Some(&self.build) {
+                return None;
+            }
+            let (_, ignored) = system.scope(|| values::stored::decode_noting::<T>(value.as_bytes())).ok()?;
+            Some(format!("has the unknown field `{}`", ignored.with_value?))
+        };
+        // The same panic pauses the run when the function reads the value.
+        catch_unwind(AssertUnwindSafe(misfit)).ok()?
+    }
+
+    pub(crate) fn retention(&self) -> Duration {
+        self.retention.unwrap_or(RETENTION)
     }
 
     /// Whether the function cannot tell the input of a run from a `repeated` one.
     pub(crate) fn is_same_input(&self, first: &Payload, repeated: &Payload) -> bool {
-        first == repeated
-            || self.digest(first) == self.digest(repeated)
+        if first == repeated {
+            return true;
+        }
+        // The function would not see the difference, but its sender has meant one.
+        if self.unknown_input_field(repeated).is_some() {
+            return first.digest() == repeated.digest();
+        }
+        self.digest(first) == self.digest(repeated)
             || (self.is_unsettled(repeated) && repeated.is_part_of(first))
     }
 
@@ -223,10 +301,10 @@ impl Definition {
             .is_some_and(|once| once != *input && read().is_some_and(|again| again.digest() != once.digest()))
     }
 
-    fn digest(&self, input: &Payload) -> (u64, Vec<u128>) {
+    /// The same for all inputs that the function cannot tell apart, unless the type has random defaults.
+    pub(crate) fn digest(&self, input: &Payload) -> u64 {
         let canonical = (self.input.canonical)(input, self.store.system());
-        let input = canonical.as_ref().unwrap_or(input);
-        (input.digest(), input.long_integers())
+        canonical.as_ref().unwrap_or(input).digest()
     }
 
     /// They end with the node, and run beside its functions.
@@ -270,6 +348,7 @@ impl Definition {
     }
 }
 
+const RETENTION: Duration = Duration::from_secs(30 * 86_400);
 /// Further warnings are still counted, and stored with their runs.
 const LOGGED_MAX: usize = 1_000;
 /// Each turn of the run writes it again.

@@ -67,6 +67,8 @@ fn effect(action: &Action) -> (&'static str, Option<&str>) {
         Action::Terminate => ("terminate", None),
         Action::Retry => ("retry", None),
         Action::Delete => ("delete", None),
+        Action::Accept => ("accept", None),
+        Action::DiscardSetAside => ("discard", None),
         Action::Resume(choices) => ("resume", choices.from.as_deref()),
     }
 }

@@ -97,8 +97,6 @@ pub struct Summary {
     #[serde(default)]
     pub(crate) mode: Mode,
     #[serde(default)]
-    pub(crate) reconciled: Option<usize>,
-    #[serde(default)]
     pub(crate) earlier_waits: BTreeMap<String, Pending>,
     #[serde(default)]
     pub(crate) edition: Edition,
@@ -176,6 +174,8 @@ impl Warning {
     pub const LIFE: Duration = Duration::from_secs(86_400);
     /// The text of a warning begins with this if most recent runs of its kind have failed.
     pub const WAVE: &str = "many runs fail";
+    /// The text of a warning begins with this if a start or signal was [set aside](crate::Run::set_aside).
+    pub const SET_ASIDE: &str = "a message was set aside";
     /// The text of a schedule's warning begins with this while the members disagree about it.
     pub const DISAGREEMENT: &str = "the members declare it differently";
     /// The text of a schedule's warning begins with this while no member declares it.

@@ -92,6 +92,7 @@ pub(crate) enum Control {
     RunNow,
     SetOverlap(Overlap),
     Declare(Schedule, Payload, Overlap),
+    DiscardSetAside,
 }
 
 /// Deletes the run if it still matches. Its reply is `None` otherwise, and else whether it has changed anything.
@@ -112,7 +113,11 @@ pub(crate) struct RunEnded {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Describe;
 
-/// Its reply is a field of an input, or of the signal of that name, that the kind's type ignores.
+/// Its reply is whether a start with this input would find its key taken. It is sent from version 6 on.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CheckStart(pub(crate) Payload);
+
+/// Its reply is a field of an input, or of the signal of that name, that the kind's type ignores. Only release 0.1.6 sends it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct CheckFields {
     pub(crate) signal: Option<String>,
@@ -268,6 +273,14 @@ impl Wire for Describe {
 
 impl Request for Describe {
     type Reply = Result<Payload, Error>;
+}
+
+impl Wire for CheckStart {
+    const TAG: &'static str = "workflow.check_start";
+}
+
+impl Request for CheckStart {
+    type Reply = Result<(), Error>;
 }
 
 impl Wire for CheckFields {

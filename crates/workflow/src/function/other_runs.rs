@@ -1,16 +1,21 @@
 //! The operations that start or signal other runs.
 
+use std::future::poll_fn;
+
+use durable::__private::with_requests;
 use durable::DurableAddr;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Workflow;
 use crate::client::{Run, Workflows};
+use crate::execution::perform::perform;
 use crate::execution::report::Report;
 use crate::format::error::Error;
 use crate::format::failure::Failure;
 use crate::format::journal::{Id, Sort, child_key};
 use crate::format::mark::Receiver;
+use crate::format::policy::Policy;
 use crate::format::target::Target;
 use crate::format::wire::{Parent, RunAddr, Start, retyped};
 use crate::names::Signal;
@@ -51,7 +56,8 @@ impl Workflow {
                 }))
             };
         // An input that cannot be encoded fails the operation.
-        let target = Target::input(Some(kind.name()), input).ok();
+        let policy = self.execution.lock().replay.policy();
+        let target = Target::input(policy, Some(kind.name()), input).ok();
         self.simple(Begin { target, ..Begin::new(name.into(), Sort::Child) }, act).await
     }
 
@@ -68,25 +74,42 @@ impl Workflow {
     ///
     /// # Errors
     ///
-    /// Its key is malformed, its input is too large, or this run was cancelled.
+    /// Its key has a run with another input, or has expired. That is a [refusal](Failure::refused). If another start wins a race, or the
+    /// key does not answer for 5 s, this one succeeds and may be [set aside](Run::set_aside).
+    ///
+    /// It also fails if its key is malformed, its input is too large, or this run was cancelled.
     pub async fn start<I: Serialize + Sync, O>(
         &self,
         name: impl Into<String>,
         run: &Run<I, O>,
         input: &I,
     ) -> Result<(), Failure> {
-        let act = |_: &Id| {
-            sent(
-                run.checked(input, self.execution.form)
-                    .map(|(run, input)| Report::Start(self.untyped(&run), Start::new(input, None))),
-            )
+        let policy = self.execution.lock().replay.policy();
+        let act = || async {
+            let (address, input) = match run.checked(input, self.execution.form) {
+                Ok(checked) => checked,
+                Err(error) => return sent(Err(error)),
+            };
+            if policy.checks_starts {
+                // The box keeps the future small while the operation waits for its turn.
+                let mut check = Box::pin(run.check_start(input.clone()));
+                if let Err(error) = poll_fn(|context| with_requests(|| check.as_mut().poll(context))).await {
+                    let refusal =
+                        Failure::refused(format_args!("`{}` was not started: {error}", run.full_key()));
+                    return Report::Done(Err(refusal));
+                }
+            }
+            Report::Start(self.untyped(&address), Start::new(input, None))
         };
-        self.simple(sending(name.into(), run, input, Receiver::Started), act).await
+        let begin = sending(policy, name.into(), run, input, Receiver::Started);
+        let name = begin.name.clone();
+        let recorded = Box::pin(perform(&self.execution, begin, |_, _| act())).await;
+        self.read(&name, recorded).await
     }
 
     /// Sends another run a signal, as [`Run::send_from`] does. The operation has the signal's name.
     ///
-    /// It never arrives twice. It is lost, with a warning, if that run has ended, or does not start in time.
+    /// It never arrives twice. It is [set aside](Run::set_aside) if that run has ended, or does not start in time.
     ///
     /// ```
     /// # use workflow::{Failure, Workflow, names::Flow, names::Signal};
@@ -113,7 +136,8 @@ impl Workflow {
                     .map(|(run, signal)| Report::Signal(self.untyped(&run), signal)),
             )
         };
-        self.simple(sending(signal.name().to_owned(), run, value, Receiver::Signalled), act).await
+        let policy = self.execution.lock().replay.policy();
+        self.simple(sending(policy, signal.name().to_owned(), run, value, Receiver::Signalled), act).await
     }
 
     fn untyped<S>(&self, run: &DurableAddr<S>) -> RunAddr {
@@ -122,6 +146,7 @@ impl Workflow {
 }
 
 fn sending<I, O>(
+    policy: Policy,
     name: String,
     run: &Run<I, O>,
     value: &impl Serialize,
@@ -129,7 +154,11 @@ fn sending<I, O>(
 ) -> Begin {
     // A malformed key may have any length, and fails the operation.
     let receiver = run.address().key().map(|_| receiver(run.full_key()));
-    Begin { target: Some(Target::run(&run.full_key(), value)), receiver, ..Begin::new(name, Sort::Send) }
+    Begin {
+        target: Some(Target::run(policy, &run.full_key(), value)),
+        receiver,
+        ..Begin::new(name, Sort::Send)
+    }
 }
 
 /// A message that cannot be sent fails its operation.

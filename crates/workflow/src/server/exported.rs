@@ -53,7 +53,7 @@ struct Spill {
 }
 
 impl ExportedRun {
-    /// Decodes a state in CBOR. `None` if the key has only signals that wait for its start.
+    /// Decodes a state in CBOR. `None` if the key has no run, for example because that has expired.
     ///
     /// # Errors
     ///
@@ -69,4 +69,10 @@ impl ExportedRun {
         let ending = if let Phase::Ended { at_ms, outcome } = phase { Some((at_ms, outcome)) } else { None };
         Ok(Some(Self { status, label: label.map(|(label, _)| label), started_ms, ending, view: extras.view }))
     }
+}
+
+/// Whether the row of a state is that of a run or a schedule. An unreadable one counts as that.
+pub(crate) fn has_run(row: &[u8]) -> bool {
+    let state = durable::export::State::decode(row);
+    !state.is_ok_and(|state| matches!(ExportedRun::decode(&state.cbor), Ok(None)))
 }

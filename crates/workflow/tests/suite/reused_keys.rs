@@ -73,6 +73,31 @@ fn a_repeated_signal_is_the_same_however_its_json_is_written() {
 }
 
 #[test]
+fn a_kind_with_a_retention_leaves_nothing_of_its_deleted_runs() {
+    on_flows(
+        1,
+        review,
+        |kind| kind.retention(20 * SECOND),
+        async |site, _| {
+            let bytes = async || site.backup().await.0.len();
+            let empty = bytes().await;
+            site.with(async |store| {
+                for key in 0..10 {
+                    let run = run(&store, &key.to_string());
+                    run.start(&0).await.unwrap();
+                    run.delete().await.unwrap();
+                }
+            })
+            .await;
+            assert!(bytes().await > empty + 100, "they have left no tombstones");
+            site.world.run_for(40 * SECOND).await;
+            assert!(bytes().await < empty + 10);
+            Ok(())
+        },
+    );
+}
+
+#[test]
 fn a_repeated_deletion_spares_the_next_run() {
     with_flows(review, defaults, async |store, _| {
         let run = run(&store, "17");

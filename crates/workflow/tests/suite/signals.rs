@@ -114,7 +114,7 @@ fn the_signal_of_a_handler_waits_for_the_start_and_its_loss_is_reported() {
             assert_eq!(warnings().await, []);
 
             pass(60).await;
-            let lost = "a signal is lost: the run has not started within 100s of the signal `go`";
+            let lost = "a message was set aside: the run has not started within 100s of the signal `go`";
             let mut reported = warnings().await;
             reported.sort();
             assert_eq!(reported, ["never", "twice"].map(|key| (key.to_owned(), lost.to_owned())));
@@ -127,7 +127,7 @@ fn the_signal_of_a_handler_waits_for_the_start_and_its_loss_is_reported() {
 }
 
 #[test]
-fn the_key_of_a_lost_signal_is_deleted_after_its_report() {
+fn the_key_of_an_expired_signal_is_deleted_when_that_is_discarded() {
     on_flows(
         1,
         waiting,
@@ -144,6 +144,7 @@ fn the_key_of_a_lost_signal_is_deleted_after_its_report() {
             assert_eq!(keys().await, ["never"]);
             site.world.set_clock_ahead("n1", workflow::Warning::LIFE);
             site.world.run_for(30 * SECOND).await;
+            assert!(site.with(async |store| run(&store, "never").discard_set_aside().await).await?);
             assert_eq!(keys().await, [""; 0]);
             Ok(())
         },

@@ -19,7 +19,7 @@ use crate::render::text::{BAD, FAINT, count, counted, on_one_line, printable};
 #[derive(Debug, Clone, Args)]
 #[group(id = "filter")]
 pub(crate) struct Filter {
-    /// Only runs with this status
+    /// Only runs with this status; `open` is any that has not ended
     #[arg(short, long, value_parser = statuses())]
     status: Option<String>,
     /// Only unfinished runs with this label
@@ -75,8 +75,24 @@ pub(crate) struct Retry {
     confirmation: Confirmation,
 }
 
+/// Its keys may have no run, and so no status that a filter could name.
+#[derive(Debug, Args)]
+pub(crate) struct Discard {
+    /// The kind of workflows
+    kind: String,
+    /// The key; without it or a filter, all keys of the kind
+    #[arg(id = "name", value_name = "KEY", conflicts_with = "filter")]
+    key: Option<String>,
+    #[command(flatten)]
+    filter: Filter,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
 /// A change that many runs can take at once.
 pub(super) enum Change {
+    Accept,
+    Discard,
     Retry,
     Cancel,
     Terminate,
@@ -101,12 +117,26 @@ impl Retry {
     }
 }
 
+impl Discard {
+    pub(super) async fn run(self, session: &Session) -> Result<Answer> {
+        let Self { kind, key, filter, confirmation } = self;
+        if confirmation.dry_run {
+            let keys = key.as_ref().map_or_else(|| "the matching keys".to_owned(), |key| format!("`{key}`"));
+            let says = format!("would discard the messages that `{kind}` has set aside for {keys}");
+            return Ok(answer(Changed { changed: false, says }));
+        }
+        Target { kind, key, filter, command_id: None, confirmation }.change(session, Change::Discard).await
+    }
+}
+
 impl Target {
     pub(super) async fn change(self, session: &Session, change: Change) -> Result<Answer> {
         let Some(key) = self.key else { return self.change_all(session, &change).await };
         let (run, dry_run) = (Run { kind: self.kind, key }, self.confirmation.dry_run);
         let (verb, _) = change.verbs();
         let change = match change {
+            Change::Accept => RunChange::Accept,
+            Change::Discard => RunChange::DiscardSetAside,
             Change::Retry => RunChange::Retry,
             Change::Cancel => RunChange::Cancel,
             Change::Terminate => RunChange::Terminate,
@@ -147,7 +177,7 @@ impl Target {
             && confirmation.is_given()
             && !dry_run
             && is_only_prefix(&filter);
-        if matched == 0 && !is_erasing {
+        if matched == 0 && !is_erasing && !matches!(change, Change::Discard) {
             return Ok(Answer::new(tally, format!("no run{started} matches")));
         }
         confirmation.obtain(&format!(
@@ -164,6 +194,8 @@ impl Target {
                     format!("would {verb} up to {}{started}\n{examples}", counted(matched, "run")),
                 ));
             }
+            Change::Accept => RunsAction::Accept,
+            Change::Discard => RunsAction::DiscardSetAside,
             Change::Retry => RunsAction::Retry,
             Change::Cancel => RunsAction::Cancel,
             Change::Terminate => RunsAction::Terminate,
@@ -196,6 +228,8 @@ impl Change {
     /// What it does, and what it has done.
     fn verbs(&self) -> (&'static str, &'static str) {
         match self {
+            Self::Accept => ("accept", "accepted"),
+            Self::Discard => ("discard the messages of", "discarded the messages of"),
             Self::Retry => ("retry", "retried"),
             Self::Cancel => ("cancel", "cancelled"),
             Self::Terminate => ("terminate", "terminated"),
@@ -208,6 +242,8 @@ impl Change {
     fn consequence(&self) -> &'static str {
         match self {
             Self::Retry | Self::Cancel | Self::Resume(_, None) => "",
+            Self::Accept => ", although effects may be repeated or stay",
+            Self::Discard => ", and of the keys without a run",
             Self::Terminate => ", without compensation",
             Self::Delete => ", with their children and all their data",
             Self::Resume(_, Some(_)) => ", and repeat effects that have succeeded",

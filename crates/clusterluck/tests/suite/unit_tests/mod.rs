@@ -1,6 +1,8 @@
 //! `App::test`: its start, its isolation, and how it reports a result that cannot come.
 
+mod handlers;
 mod mocks;
+mod starts;
 mod time;
 
 use std::sync::Barrier;

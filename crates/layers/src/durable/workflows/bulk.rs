@@ -63,6 +63,8 @@ impl DurableLayer {
             RunsAction::Terminate => Some(Action::Terminate),
             RunsAction::Retry => Some(Action::Retry),
             RunsAction::Delete => Some(Action::Delete),
+            RunsAction::Accept => Some(Action::Accept),
+            RunsAction::DiscardSetAside => Some(Action::DiscardSetAside),
             RunsAction::Resume(choices) => Some(Action::Resume(resume(&choices))),
             _ => return Err(invalid("this node does not know that change of runs")),
         };
@@ -117,8 +119,12 @@ impl DurableLayer {
     fn selection(&self, kind: &str, filter: &RunFilter, after: Option<&str>) -> Result<Selection, Failure> {
         let RunFilter { status, label, prefix, since_ms, until_ms } = filter;
         let time = |ms: &u64| SystemTime::UNIX_EPOCH + Duration::from_millis(*ms).min(LATEST);
-        let status = status.as_deref().map(status_named).transpose()?;
-        let filter = status.into_iter().fold(Filter::new().prefix(prefix), Filter::status);
+        let filter = Filter::new().prefix(prefix);
+        let filter = match status.as_deref() {
+            Some(RunFilter::OPEN) => filter.open(),
+            Some(status) => filter.status(status_named(status)?),
+            None => filter,
+        };
         let filter = label.as_deref().into_iter().fold(filter, Filter::label);
         let filter = since_ms.iter().map(time).fold(filter, Filter::since);
         let filter = until_ms.iter().map(time).fold(filter, Filter::until);

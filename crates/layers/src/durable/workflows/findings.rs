@@ -8,7 +8,8 @@ use control::metrics::{Kind, Metric, Sample, metric, number};
 use control::{CheckWorkflows, Failure, Finding, NodeStatus, OperationInfo, RunInfo, Severity};
 use durable::{Caller, Error, KindInfo, Problem};
 use workflow::{
-    KIND_PREFIX, PAUSED_REMINDER, QUEUE_PREFIX, Status, TASK_PREFIX, UNINDEXED_PREFIX, WARNING_INDEX, Warning,
+    KIND_PREFIX, PAUSED_REMINDER, QUEUE_PREFIX, SET_ASIDE_INDEX, Status, TASK_PREFIX, UNINDEXED_PREFIX,
+    WARNING_INDEX, Warning,
 };
 
 use super::list::{Rows, Section, rows};
@@ -105,6 +106,11 @@ impl DurableLayer {
                 findings.extend(unindexed(&store, kind).await);
             }
             // A query would wait for the index.
+            if kind.indexes.iter().any(|index| index.name == SET_ASIDE_INDEX && index.is_complete)
+                && kind.is_spawned
+            {
+                findings.extend(self.set_aside(&kind.name).await);
+            }
             if kind.is_spawned
                 && kind.indexes.iter().any(|index| index.name == WARNING_INDEX && index.is_complete)
             {
@@ -133,6 +139,20 @@ impl DurableLayer {
             })
             .partition(|warned| warned.text.starts_with(Warning::WAVE));
         wave(kind, &waves).into_iter().chain(warning(kind, &others))
+    }
+
+    async fn set_aside(&self, kind: &str) -> Option<Finding> {
+        let latest = self.runs(kind).set_aside().rev().take(CHECKED_MAX).await.unwrap_or_default();
+        let ((_, text), key) = latest.first()?;
+        let problem =
+            format!("has set messages aside for its key {key:?}{}: {text:?}", others(latest.len() - 1));
+        let advice = format!(
+            "read them with `clusterluck durable rows -- {} {} set_aside.messages`; send again what must take effect, and then run {}",
+            quoted(&[KIND_PREFIX, kind].concat()),
+            quoted(key),
+            command("discard", &[kind, key])
+        );
+        Some(finding("workflow-set-aside", Severity::Warning, [kind, key], problem, &advice))
     }
 
     async fn retrying(&self, kind: &KindInfo) -> Result<Option<Finding>, Failure> {
@@ -212,8 +232,11 @@ fn wave(kind: &str, latest: &[Warned]) -> Option<Finding> {
 }
 
 fn warning(kind: &str, latest: &[Warned]) -> Option<Finding> {
-    let has_own_code =
-        |text: &str| text.starts_with(Warning::DISAGREEMENT) || text.starts_with(Warning::UNDECLARED);
+    let has_own_code = |text: &str| {
+        [Warning::DISAGREEMENT, Warning::UNDECLARED, Warning::SET_ASIDE]
+            .iter()
+            .any(|start| text.starts_with(start))
+    };
     let mut recent = latest.iter().filter(|warned| warned.age < Warning::LIFE && !has_own_code(&warned.text));
     let Warned { text, key, .. } = recent.next()?;
     let problem = format!("has a warning for its run {key:?}{}: {text:?}", others(recent.count()));

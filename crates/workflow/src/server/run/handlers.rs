@@ -10,12 +10,13 @@ use crate::format::error::Error;
 use crate::format::links::Link;
 use crate::format::payload::{Payload, Recorded};
 use crate::format::rewind::{Resume, Resumed};
+use crate::format::set_aside::KeepAside;
 use crate::format::task::{
     BeginAttempt, BeginTask, FinishTask, ReadTaskValue, UpdateTask, WorkerGone, WorkerSilent,
 };
 use crate::format::wire::{
-    Alarm, Await, CheckFields, ChildEnded, ChildRefused, Control, Describe, IfMatching, Launch, LiftHolds,
-    Probe, Probed, ResumeInDetail, ReviewHolds, RunEnded, Signal, Start,
+    Alarm, Await, CheckFields, CheckStart, ChildEnded, ChildRefused, Control, Describe, IfMatching, Launch,
+    LiftHolds, Probe, Probed, ResumeInDetail, ReviewHolds, RunEnded, Signal, Start,
 };
 use crate::queue::Grant;
 use crate::server::resumes;
@@ -34,6 +35,7 @@ impl GenServer for Server {
     fn routes(routes: &mut Routes<Self>) {
         routes.call::<Start>().call::<Await>().call::<Signal>().call::<Describe>().call::<CheckFields>();
         routes.call::<Control>().call::<IfMatching>().call::<Apply>().call::<Conclusion>();
+        routes.call::<CheckStart>().cast::<KeepAside>();
         routes.call::<Resume>().call::<ResumeInDetail>();
         routes.call::<BeginTask>().call::<UpdateTask>().call::<FinishTask>().cast::<WorkerGone>();
         routes.call::<BeginAttempt>().call::<ReadTaskValue>().cast::<WorkerSilent>();
@@ -57,7 +59,7 @@ fn answer<T: Send + 'static>(
     result: Result<T, Error>,
     cx: &mut Cx<Server>,
 ) -> Outcome {
-    if matches!(result, Err(Error::NotFound | Error::Backlog | Error::Invalid { .. })) {
+    if matches!(result, Err(Error::NotFound | Error::Backlog | Error::Invalid { .. } | Error::Store(_))) {
         cx.keep_idempotency_key_unused();
     }
     reply.send(result)
@@ -82,6 +84,21 @@ impl HandleCast<Start> for Server {
         }
         self.start_unchecked(start, None, cx).await;
         Outcome::Continue
+    }
+}
+
+impl HandleCall<CheckStart> for Server {
+    async fn call(
+        &mut self,
+        CheckStart(input): CheckStart,
+        reply: ReplyTo<Result<(), Error>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        // A start waits for the end of a deletion.
+        if self.is_deleting() {
+            return reply.send(Ok(()));
+        }
+        reply.send(self.check_start(&input, cx).await.map(drop))
     }
 }
 
@@ -123,19 +140,19 @@ impl HandleCall<Signal> for Server {
         reply: ReplyTo<Result<(), Error>>,
         cx: &mut Cx<Self>,
     ) -> Outcome {
-        let signalled = self.signal(signal, Sender::Caller, cx).await;
+        let signalled = self.signal_once(signal, cx).await;
         answer(reply, signalled, cx)
     }
 }
 
 impl HandleCast<Signal> for Server {
     async fn cast(&mut self, signal: Signal, cx: &mut Cx<Self>) -> Outcome {
-        let message = format!("the signal `{}`", signal.name);
+        let (name, value) = (signal.name.clone(), signal.value.clone());
         match self.signal(signal, Sender::Turn, cx).await {
             Ok(()) => {}
             // It stays in the inbox, and is retried. Before the start that would hold up the start itself.
             Err(error @ Error::Backlog) if self.status().is_some() => return Outcome::fail(error),
-            Err(error) => self.report_rejection(&message, &error, cx),
+            Err(error) => self.reject(Some(&name), &value, &error, cx),
         }
         Outcome::Continue
     }
@@ -296,7 +313,7 @@ impl HandleCast<Alarm> for Server {
                 cx.remind(TIMER, CHECK_PAUSE_MAX, Alarm::Expired);
             }
             (Alarm::Expired, Phase::Absent) => return self.expire_early_signals(cx).await,
-            (Alarm::Expired, Phase::Ended { .. }) => return self.remove_key(cx),
+            (Alarm::Expired, Phase::Ended { .. }) => return self.expire(cx).await,
             _ => {}
         }
         Outcome::Continue

@@ -1,10 +1,12 @@
 //! The core of a run: its phase, its journal and its function. Only the modules below this one can change those.
 //!
-//! `handlers` receives the messages. `arrivals` has starts and signals, and `commands` what an operator asks. `lifecycle` moves the run from
+//! `handlers` receives the messages. `arrivals` has starts and signals, `commands` what an operator asks, and `expiry` the end of a key.
+//! `lifecycle` moves the run from
 //! one phase to the next. A `turn` changes the journal together with the function's view of it, and stores the function's `reports`.
 
 mod arrivals;
 mod commands;
+mod expiry;
 mod function;
 mod handlers;
 mod lifecycle;
@@ -18,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use durable::Log;
 use genserver::Wire;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use values::cbor::Form;
 
 use self::function::LoadedFunction;
@@ -30,11 +32,14 @@ use super::calls;
 use super::checks::Checks;
 use super::child_list::ChildList;
 use super::large::Large;
+use super::lives::Life;
 use super::operations::{Operations, Spill};
 use super::phase::{Phase, Until};
 use super::progress::ProgressLog;
 use super::resumes::HeldResume;
 use super::schedule::{StoredTimetable, WaitingResumes};
+use super::set_aside::SetAsideMessages;
+use super::signal_keys::SignalKeys;
 use super::stopping::StoppingAttempts;
 use super::tasks::{Checkpoints, TaskCalls, Unreported};
 use super::views::StoredView;
@@ -49,8 +54,9 @@ use crate::format::policy::Policy;
 use crate::format::summary::{Status, Summary};
 use crate::format::wire::{Parent, RunAddr};
 
-/// The names and the nesting of its fields are a stored format.
+/// The names and the nesting of its fields are a stored format. An expired key has only a few of them.
 #[derive(Default, Serialize, Deserialize)]
+#[serde(remote = "Server", default)]
 pub(crate) struct Server {
     phase: Phase,
     started_ms: u64,
@@ -75,6 +81,14 @@ pub(crate) struct Server {
     pub(super) checks: Checks,
     #[serde(default, skip_serializing_if = "Extras::is_empty", deserialize_with = "if_named")]
     pub(super) extras: Extras,
+    /// If its nonce follows from its key and its input.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_named")]
+    life: Option<Life>,
+    /// How the run has ended that the key has had before it expired. Its phase is then absent.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_named")]
+    expired: Option<Status>,
+    #[serde(default, skip_serializing_if = "SetAsideMessages::is_empty", deserialize_with = "if_named")]
+    pub(super) set_aside: SetAsideMessages,
     #[serde(skip)]
     function: LoadedFunction,
     #[serde(skip)]
@@ -132,6 +146,27 @@ pub(super) struct Extras {
     pub(super) unreported: Unreported,
     #[serde(skip_serializing_if = "Checkpoints::is_absent")]
     pub(super) checkpoints: Checkpoints,
+    /// They outlast a restart and the end of the run.
+    #[serde(skip_serializing_if = "SignalKeys::is_absent")]
+    signal_keys: SignalKeys,
+    /// A committed turn has sent its input with a field that the build did not know. Its function has not run yet.
+    #[serde(skip_serializing_if = "is_default")]
+    has_unknown_field: bool,
+}
+
+impl Serialize for Server {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.marker() {
+            Some(marker) => marker.serialize(serializer),
+            None => Self::serialize(self, serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Server {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::deserialize(deserializer)
+    }
 }
 
 impl Wire for Server {
@@ -196,6 +231,14 @@ impl Server {
         self.extras.is_deleting
     }
 
+    pub(super) fn has_unknown_field(&self) -> bool {
+        self.extras.has_unknown_field
+    }
+
+    fn is_paused_for_input(&self) -> bool {
+        self.has_unknown_field() && matches!(self.phase, Phase::Paused { .. })
+    }
+
     /// The number of its note in the journal.
     pub(super) fn last_resume(&self) -> Option<u64> {
         self.extras.resumed.last().copied()
@@ -254,7 +297,9 @@ impl Server {
             is_cancelling: self.is_cancelled,
             parent: self.parent.as_ref().and_then(|parent| parent.run.key()).map(ToString::to_string),
             warning: self.checks.warning().cloned(),
-            is_acceptable: self.is_acceptable() || calls::lost_call(self).is_some(),
+            is_acceptable: self.is_acceptable()
+                || self.is_paused_for_input()
+                || calls::lost_call(self).is_some(),
             queue: self.extras.admission.awaited_queue().map(str::to_owned),
             tenant: self.extras.admission.ticket().map(|ticket| ticket.tenant.clone()),
             awaited_run: admission::awaited_starter(self)
@@ -267,7 +312,6 @@ impl Server {
             signals,
             mode: self.checks.mode(),
             edition: self.checks.edition(),
-            reconciled: self.checks.reconciled(),
             earlier_waits: self.checks.waits().clone(),
         };
         match &self.phase {
@@ -315,6 +359,8 @@ impl Extras {
             view,
             unreported,
             checkpoints,
+            signal_keys,
+            has_unknown_field,
         } = self;
         executors.is_empty()
             && spill.is_none()
@@ -335,6 +381,8 @@ impl Extras {
             && view.is_empty()
             && is_default(unreported)
             && checkpoints.is_absent()
+            && signal_keys.is_absent()
+            && !has_unknown_field
     }
 }
 
