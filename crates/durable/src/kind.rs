@@ -18,6 +18,7 @@ use self::any::{Untyped, decode_whole};
 use crate::client::TIMEOUT_MAX;
 use crate::format::encoding::trust::Trust;
 use crate::indexes::function::{Function, IndexValues};
+use crate::names::MapKey;
 use crate::reminders::Retry;
 use crate::server::JsonCheck;
 
@@ -158,7 +159,7 @@ impl<S: GenServer + Wire> Kind<S> {
 
     /// Orders the kind's keys by a pure function of their states, for [`Durable::index`](crate::Durable::index).
     ///
-    /// Prefer [`indexed_by`](Self::indexed_by) or `App::index`, unless the function captures values. They check the type of the key.
+    /// Prefer [`indexed_by`](Self::indexed_by) or `App::index`, unless the function captures values. They give readers the type of the key.
     ///
     /// The function returns the values under which a key is found: an `Option`, or up to 64. They sort as the keys of a
     /// [`Map`](crate::Map) do. The index changes in the same write as the state. If the function panics, the turn is rolled back.
@@ -169,7 +170,7 @@ impl<S: GenServer + Wire> Kind<S> {
     #[must_use]
     pub fn index<I>(self, name: &str, values: impl Fn(&S) -> I + Send + Sync + 'static) -> Self
     where
-        I: IntoIterator<Item: Serialize>,
+        I: IntoIterator<Item: MapKey + Serialize>,
     {
         self.with_index(name, Function::new(values, None))
     }

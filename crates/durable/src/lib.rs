@@ -132,21 +132,22 @@ pub use store::Store;
 pub use streams::{Batch, Stream, WhenFull};
 #[doc(hidden)]
 pub use values::keys::sorting::stored_key;
-pub use values::keys::sorting::{ByNumber, ByTime, Descending};
+pub use values::keys::sorting::{AsStored, ByNumber, ByTime, Descending};
 #[doc(hidden)]
 pub use values::stored::forms::{replace as replace_value, write as write_value};
 pub use values::stored::{Value, ValueError};
 pub use version::Version;
 
-/// For the workflow engine.
+/// For the workflow engine, and for servers in other languages.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::client::barrier::{with_requests, without_requests};
+    pub use crate::client::barrier::{InTurn, with_requests, without_requests};
+    pub use crate::turns::tombstones::{leave_tombstone, read_tombstone};
 }
 
-/// `#[server]` and `#[derive(Wire)]`, for a program that depends on this crate and not on `clusterluck`.
+/// `#[server]`, `#[derive(Wire)]` and `#[derive(SortKey)]`, for a program that depends on this crate and not on `clusterluck`.
 ///
 /// They have the options of `clusterluck::server` and `clusterluck::Wire`. Their code names this crate as `durable`.
 pub mod macros {
-    pub use ::macros::{DurableWire as Wire, durable_server as server};
+    pub use ::macros::{DurableSortKey as SortKey, DurableWire as Wire, durable_server as server};
 }

@@ -15,7 +15,7 @@ use genserver::{
 use values::cbor::Form;
 use values::signature::Structure;
 
-use crate::collections::{Handle, Source, StateKeys, in_state};
+use crate::collections::{Handle, Source, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
 use crate::format::encoding;
@@ -128,7 +128,7 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
     }
 
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<Outcome, Exit>> {
-        StateKeys::of::<S>().scope(|| self.poll_turn(context))
+        self.poll_turn(context)
     }
 
     fn has_background(&self) -> bool {

@@ -184,13 +184,6 @@ pub enum Problem {
         /// Whether it lasts until now.
         is_open: bool,
     },
-    /// This process has sorted the keys of a map or an index in memory, which fails beyond 10,000 rows.
-    UnsortedKeys {
-        /// The type of the keys.
-        key_type: String,
-        /// What it has to be wrapped in, such as [`ByNumber`](crate::ByNumber).
-        wrapper: String,
-    },
     /// Members have met, and not exactly one of them is the founder, or the founder expects more. No store is founded until that changes.
     NoFounder {
         /// The founders that their settings name.

@@ -6,7 +6,7 @@ pub use serde;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use crate::key_search::{AnyKeys, AnyRows, FieldOf, KeySearch, OrderedKeys, SearchField, SearchRows};
+pub use crate::key_search::{AnyRows, FieldOf, KeySearch, SearchField};
 use crate::read_back::ReadBack;
 
 #[diagnostic::on_unimplemented(

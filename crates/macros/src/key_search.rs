@@ -1,4 +1,4 @@
-//! The method of `Wire` through which a durable server finds the order of its maps' keys, and the types of its rows.
+//! The method of `Wire` through which a durable server finds the types of its rows, for an import.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
@@ -6,22 +6,21 @@ use syn::{Data, GenericArgument, PathArguments, Type};
 
 use crate::skipped::{fields, is_plain};
 
-/// It is left out if no field can hold a map.
+/// It is left out if no field can hold a collection.
 pub(crate) fn search_fields(data: &Data, genserver: &impl ToTokens) -> Option<TokenStream> {
     let types: Vec<_> = fields(data)?.into_iter().flat_map(|field| contents(&field.ty)).collect();
     (!types.is_empty()).then(|| {
         quote! {
             #[inline]
             fn __search_fields(__search: &mut #genserver::__private::KeySearch) {
-                use #genserver::__private::{SearchField as _, SearchRows as _};
-                #((&&&&#genserver::__private::FieldOf::<#types>::TYPE).__search(__search);)*
-                #((&&#genserver::__private::FieldOf::<#types>::TYPE).__search_rows(__search);)*
+                use #genserver::__private::SearchField as _;
+                #((&&&#genserver::__private::FieldOf::<#types>::TYPE).__search(__search);)*
             }
         }
     })
 }
 
-/// The types within tuples and standard containers that may be or hold a map.
+/// The types within tuples and standard containers that may be or hold a collection.
 fn contents(outer: &Type) -> Vec<&Type> {
     match outer {
         _ if is_plain(outer) => Vec::new(),

@@ -5,6 +5,7 @@
 //! - `message`: one method as a message type, a handler and a typed method
 //! - `hook`: `init`, `info`, `terminate` and `routes`
 //! - `wire`: `#[derive(Wire)]`, and the tags and versions that both macros share
+//! - `sort_key`: `#[derive(SortKey)]`
 //! - `syntax`: helpers for types, names and spans
 
 mod compare;
@@ -13,10 +14,12 @@ mod key_search;
 mod message;
 mod server;
 mod skipped;
+mod sort_key;
 mod syntax;
 mod wire;
 
 use proc_macro::TokenStream;
+use quote::quote;
 
 use crate::syntax::Root;
 
@@ -54,6 +57,25 @@ pub fn durable_server(options: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_derive(DurableWire, attributes(wire))]
 pub fn durable_wire(item: TokenStream) -> TokenStream {
     derive_wire(item, Root::DURABLE)
+}
+
+/// Lets an enum, a newtype or a tuple struct be the key of a `Map` or an index. Each of its fields must be such a key.
+///
+/// Keys are equal and sort as `#[derive(PartialEq, PartialOrd)]` would have them. A hand-written `eq` or `cmp` is never called.
+#[proc_macro_derive(SortKey)]
+pub fn sort_key(item: TokenStream) -> TokenStream {
+    derive_sort_key(item, &quote!(::clusterluck::durable))
+}
+
+/// Defined in the crate `clusterluck-macros`.
+#[proc_macro_derive(DurableSortKey)]
+pub fn durable_sort_key(item: TokenStream) -> TokenStream {
+    derive_sort_key(item, &quote!(::durable))
+}
+
+fn derive_sort_key(item: TokenStream, durable: &proc_macro2::TokenStream) -> TokenStream {
+    let item = syn::parse_macro_input!(item);
+    sort_key::expand(&item, durable).unwrap_or_else(syn::Error::into_compile_error).into()
 }
 
 fn derive_wire(item: TokenStream, root: Root) -> TokenStream {

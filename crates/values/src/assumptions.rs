@@ -28,9 +28,20 @@
 //! | chrono, jiff | they write a time with `collect_str`, through a type of their own | marks |
 //! | uuid | it asks for the form, and then writes a text with hyphens | marks |
 //! | bytes, chrono, uuid | their visitors reject a sample without a panic, and accept those of `sample_text` | which fields a signature calls optional |
-//! | chrono, jiff, uuid | their types have the paths in `key_text` and `is_id_or_time_zone` | whether a range of such keys is sorted in memory |
+//! | chrono, jiff, uuid | their types have the paths in `key_text` and `is_id_or_time_zone` | the order of dates beyond the years 0 to 9999, and whether a hand-written `impl SortKey` is checked |
 //! | chrono, jiff | their types have the paths in `time_kind` | whether an import reads other spellings of their times |
 //! | hash maps of other crates | they end in `HashMap` or `HashSet`, and a fixed hasher has a name in `needs_sorting` | the order of their entries |
+//!
+//! Workflow journals that began below version 6 of the store hash the JSON text of their inputs. They assume that each build prints
+//! the text that their writer printed. No journal records which text that was, so only tests check the third table, for the versions in
+//! our lock file. A change pauses such a run at the operation with that input. Later journals hash trees, and assume only the last row.
+//!
+//! | of | it is assumed that | a change would alter |
+//! |---|---|---|
+//! | `serde_json` | it prints a float with its shortest digits, and `1e16` as `1e+16`. Versions before 1.0.147 print `1e16` | the hashes of inputs with floats |
+//! | `serde_json` | it reads an integer of more than 64 bits as a float. With `arbitrary_precision` it keeps the digits | the hashes of inputs with such integers |
+//! | `serde_json` | it escapes only quotes, backslashes and control characters | the hashes of inputs with texts |
+//! | `serde_json` | with `arbitrary_precision`, it writes a number as a struct with the name [`JSON_NUMBER`] | the hashes of inputs with a `serde_json::Value`, in such a build |
 
 mod checks;
 
@@ -144,6 +155,9 @@ pub(crate) const SOCKET_V6: (&str, &str) = ("SocketAddr", "V6");
 /// The name of the struct, and of its field, as which `serde_json` writes a `RawValue`.
 pub const RAW_JSON: &str = "$serde_json::private::RawValue";
 
+/// The name of the struct, and of its field, as which `serde_json` writes the digits of a number with `arbitrary_precision`.
+pub const JSON_NUMBER: &str = "$serde_json::private::Number";
+
 /// Whether this visitor reads a `Decimal`. The compiler folds this where the name is a constant.
 #[inline]
 pub(crate) fn reads_decimal(visitor: &str) -> bool {
@@ -192,7 +206,7 @@ pub(crate) fn is_cow(type_name: &str) -> bool {
 }
 
 /// Whether the order of this collection may differ between equal values.
-pub(crate) fn is_hashed(type_name: &str) -> bool {
+fn is_hashed(type_name: &str) -> bool {
     let path = type_name.split('<').next().unwrap_or_default();
     (path.ends_with("HashMap") || path.ends_with("HashSet")) && !path.contains("Linked")
 }

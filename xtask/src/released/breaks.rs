@@ -15,6 +15,14 @@ pub(super) struct Exception {
 
 pub(super) const EXCEPTIONS: &[Exception] = &[
     Exception {
+        heading: "The key of a map or an index implements `SortKey`",
+        file: "docs/pages/changed-types.md",
+        edits: &[
+            ("offers: Map<Decimal, u64>", "offers: Map<durable::AsStored<Decimal>, u64>"),
+            ("for (price, count) in", "for (durable::AsStored(price), count) in"),
+        ],
+    },
+    Exception {
         heading: "`Api::server` serves only `pub` methods",
         file: "docs/pages/http.md",
         edits: &[("async fn comment(", "pub async fn comment(")],

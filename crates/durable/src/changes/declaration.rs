@@ -14,7 +14,7 @@ use crate::client::changes::{ChangeBatch, Changed, Decode, RowChange, decode_row
 use crate::collections::without_rows;
 use crate::format::encoding;
 use crate::format::rows::changes::{StoredChange, Subject};
-use crate::names::{Field, Name, Server};
+use crate::names::{Field, MapKey, Name, Server};
 use crate::streams::{Declared, Delivery, WhenFull};
 use crate::{Caller, Log, Map, Service, SpawnError, Store, kind};
 
@@ -57,7 +57,7 @@ impl<S: Wire> Server<S> {
     }
 }
 
-impl<K: DeserializeOwned, V: DeserializeOwned> Field<Map<K, V>> {
+impl<K: MapKey + DeserializeOwned, V: DeserializeOwned> Field<Map<K, V>> {
     /// The changes of this map's entries, in all keys.
     #[must_use]
     pub const fn changes(self) -> Changes<RowChange<K, V>> {

@@ -24,6 +24,7 @@ use crate::client::{Client, DeclaredTag};
 use crate::error::Error;
 use crate::format::refusals::Refusals;
 use crate::format::wire::{Delete, Details, Discard, Operation, Retried, Table};
+use crate::names::MapKey;
 use crate::status::{Inspected, Pending};
 use shards::KeyHash;
 
@@ -77,11 +78,11 @@ impl<S> Durable<S> {
     /// `field` is the name of the collection's field, or a path such as `carts.open`. A key without collections has no entries.
     ///
     /// This is for a name that is known only at run time. Otherwise use a [`Field`](crate::names::Field), which has the types.
-    pub fn rows<K: DeserializeOwned, V: DeserializeOwned>(
+    pub fn rows<K: MapKey + DeserializeOwned, V: DeserializeOwned>(
         &self,
         key: impl AsRef<str>,
         field: &str,
-    ) -> Query<K, V> {
+    ) -> Query<K, V, K::Order> {
         let table = self.key(key).key.map(|key| Table::Collection { key, field: field.to_owned() });
         Query::new(Arc::clone(&self.client), table)
     }
@@ -97,7 +98,7 @@ impl<S> Durable<S> {
     /// The values of an [index](crate::Kind::index), each with the name of a key that has it.
     ///
     /// This is for a name that is known only at run time. Otherwise use an [`Index`](crate::names::Index), which has the type.
-    pub fn index<V: DeserializeOwned>(&self, name: &str) -> Query<V, String> {
+    pub fn index<V: MapKey + DeserializeOwned>(&self, name: &str) -> Query<V, String, V::Order> {
         Query::new(
             Arc::clone(&self.client),
             Ok(Table::Index { kind: self.kind.to_string(), name: name.to_owned() }),

@@ -20,6 +20,7 @@ use super::registers::{Entries, Read};
 use super::scan::Keys;
 use super::watch::{Change, Watch};
 use crate::error::Error;
+use crate::names::HasOrder;
 
 /// A reader as a `futures::Stream`, from its `into_stream`.
 ///
@@ -41,9 +42,12 @@ impl<T> fmt::Debug for Items<T> {
     }
 }
 
-impl<K: DeserializeOwned + 'static, V: DeserializeOwned + 'static> Query<K, V> {
+impl<K: DeserializeOwned + 'static, V: DeserializeOwned + 'static, O: 'static> Query<K, V, O> {
     /// The results of [`next`](Self::next) as a `futures::Stream`.
-    pub fn into_stream(self) -> Items<(K, V)> {
+    pub fn into_stream(self) -> Items<(K, V)>
+    where
+        O: HasOrder,
+    {
         stream(self, |reader| Box::pin(reader.next()))
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shards::rows::Span;
-use values::keys::{KeyModel, KeyTraits, KeyType, Order};
+use values::keys::{KeyModel, KeyType};
 use values::stored;
 
 use super::row_reader::RowReader;
@@ -19,10 +19,12 @@ use crate::format::cursor;
 use crate::format::encoding::ranges::Selection;
 use crate::format::encoding::{self, ordered};
 use crate::format::wire::Table;
+use crate::names::{HasOrder, Ordered};
 
 /// The rows of a [collection](crate::Durable::rows) or an [index](crate::Durable::index), in ascending order.
 ///
-/// Keys sort as those of a [`Map`](crate::Map) do. If that needs too many rows in memory, the query fails as [`Error::Invalid`].
+/// Keys sort as those of a [`Map`](crate::Map) do. `O` keeps a query of [`AsStored`](crate::AsStored) keys from being read without
+/// [`in_stored_order`](Self::in_stored_order).
 ///
 /// Rows are read in pages. Each page has every turn that was acknowledged before it was read, but the pages are not one snapshot.
 ///
@@ -40,9 +42,9 @@ use crate::format::wire::Table;
 /// }
 /// ```
 #[must_use = "nothing is read until `next` or `take` is awaited"]
-pub struct Query<K, V> {
+pub struct Query<K, V, O = Ordered> {
     reader: RowReader,
-    rows: PhantomData<fn() -> (K, V)>,
+    rows: PhantomData<fn() -> (K, V, O)>,
 }
 
 /// The first elements of the keys of an index.
@@ -50,10 +52,9 @@ pub struct Query<K, V> {
 #[derive(Debug)]
 pub struct ParsedPrefix(pub(crate) Span);
 
-impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
+impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
     pub(crate) fn new(client: Arc<Client>, table: Result<Table, Error>) -> Self {
-        let reader =
-            RowReader::new(client, table, KeyModel::of::<K>(Order::Unknown), KeyType::reading::<K>());
+        let reader = RowReader::new(client, table, KeyModel::of::<K>(), KeyType::reading::<K>());
         Self { reader, rows: PhantomData }
     }
 
@@ -84,20 +85,10 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
 
     /// Compares keys and bounds as they are stored: a `Decimal` as text, and a variant by its name.
     ///
-    /// Nothing is sorted in memory, so it reads any number of rows with any type of key.
-    pub fn in_stored_order(mut self) -> Self {
-        self.reader.selection.is_as_stored = true;
-        self.restart()
-    }
-
-    /// Compares keys and bounds by their `PartialOrd`. Use it for keys that have their own order, such as versions.
-    ///
-    /// The rows of a [`Field`](crate::names::Field) do so anyway if `#[derive(Wire)]` sees its map.
-    pub fn by_partial_ord(self) -> Self
-    where
-        K: PartialOrd,
-    {
-        self.in_order(Order::of::<K>()).restart()
+    /// A query of [`AsStored`](crate::AsStored) keys needs it.
+    pub fn in_stored_order(mut self) -> Query<K, V> {
+        self.reader.selection = self.reader.selection.in_stored_order();
+        Query { reader: self.reader, rows: PhantomData }.restart()
     }
 
     /// Begins after the row of a [`cursor`](Self::cursor). That of another collection, index or store fails as [`Error::Invalid`].
@@ -127,7 +118,10 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     ///
     /// After [`Error::Unavailable`] and [`Error::IndexIncomplete`] the next call continues at the same place, and after
     /// [`Error::UnreadableState`] at the next row. [`Error::Invalid`] for a malformed key, field, bound or cursor.
-    pub async fn next(&mut self) -> Result<Option<(K, V)>, Error> {
+    pub async fn next(&mut self) -> Result<Option<(K, V)>, Error>
+    where
+        O: HasOrder,
+    {
         self.reader.read(1, PAGE_ROWS).await?;
         let Some((key, value)) = self.reader.taken.front() else { return Ok(None) };
         let row = self.decode(key, value);
@@ -140,7 +134,10 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     /// # Errors
     ///
     /// As for [`next`](Self::next), but no row is skipped.
-    pub async fn take(&mut self, limit: usize) -> Result<Vec<(K, V)>, Error> {
+    pub async fn take(&mut self, limit: usize) -> Result<Vec<(K, V)>, Error>
+    where
+        O: HasOrder,
+    {
         self.reader.read(limit, limit).await?;
         let mut rows = Vec::with_capacity(limit.min(self.reader.taken.len()));
         for (key, value) in self.reader.taken.iter().take(limit) {
@@ -163,16 +160,6 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
         copy.reader.selection = self.reader.selection.clone();
         copy.reader.start.clone_from(&self.reader.start);
         copy
-    }
-
-    pub(crate) fn in_order(mut self, order: Order) -> Self {
-        self.reader.model = KeyModel::of::<K>(order);
-        self
-    }
-
-    pub(crate) fn with_traits(mut self, traits: &KeyTraits) -> Self {
-        self.reader.key_type = traits.key_type;
-        self.in_order(traits.order)
     }
 
     fn within(mut self, span: Result<Span, String>, list: fn(&mut Selection) -> &mut Vec<Span>) -> Self {
@@ -210,7 +197,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Query<K, V> {
     }
 }
 
-impl<K, V> fmt::Debug for Query<K, V> {
+impl<K, V, O> fmt::Debug for Query<K, V, O> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Query").field("table", &self.reader.table).finish_non_exhaustive()
     }

@@ -84,8 +84,8 @@ impl RowReader {
             if self.store != Some(store) {
                 (self.store, self.scan, self.merging) = (Some(store), None, None);
             }
-            let Some((span, least)) = self.take_ready(needed)? else { return Ok(()) };
-            let wanted = expected.saturating_sub(self.taken.len()).max(least);
+            let Some(span) = self.take_ready(needed)? else { return Ok(()) };
+            let wanted = expected.saturating_sub(self.taken.len());
             match self.page(store, &table, span, wanted).await {
                 Ok(page) => self.add(page)?,
                 Err(_) if self.client.is_outdated(&store) => {}
@@ -94,8 +94,8 @@ impl RowReader {
         }
     }
 
-    /// Moves rows to `taken`. If they are too few, it returns the span to read next and the least size of its page.
-    fn take_ready(&mut self, needed: usize) -> Result<Option<(Span, usize)>, Error> {
+    /// Moves rows to `taken`. If they are too few, it returns the span to read next.
+    fn take_ready(&mut self, needed: usize) -> Result<Option<Span>, Error> {
         let scan = match &mut self.scan {
             Some(scan) => scan,
             None => {
@@ -111,7 +111,7 @@ impl RowReader {
         while self.taken.len() < needed {
             match scan.step() {
                 Step::Row(row) => self.taken.push_back(row),
-                Step::Read(span, least) => return Ok(Some((span, least))),
+                Step::Read(span) => return Ok(Some(span)),
                 Step::End => break,
             }
         }
@@ -121,9 +121,6 @@ impl RowReader {
     fn add(&mut self, page: Page) -> Result<(), Error> {
         let mut scan = self.scan.take().expect("it has asked for the page");
         self.client.system.scope(|| scan.add(page)).map_err(Error::invalid)?;
-        if let Some(wrapper) = scan.missing_wrapper.take() {
-            self.client.report_unsorted(self.model.name, wrapper);
-        }
         self.scan = Some(scan);
         Ok(())
     }

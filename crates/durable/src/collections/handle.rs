@@ -42,6 +42,8 @@ pub(super) struct Core {
     pub(super) gaps: Gaps,
     /// Whether it has changed since its server was loaded, or since the last turn.
     pub(super) is_dirty: bool,
+    /// A read has added defaults to a row in `changes`.
+    pub(super) has_settled_rows: bool,
     pub(super) owner: Owner,
     are_keys_checked: bool,
     /// It is in a copy of a state, and can be serialised as its header.
@@ -83,6 +85,7 @@ impl Handle {
             partly_read: BTreeSet::new(),
             gaps: Gaps::default(),
             is_dirty: false,
+            has_settled_rows: false,
             owner,
             are_keys_checked: true,
             is_copy: false,
@@ -200,13 +203,6 @@ impl Handle {
         let (value, ignored) = self.decode(stored).await;
         elements::settle(self, (key, stored), &value, &ignored, elements::Read::Alone);
         value
-    }
-
-    pub(super) fn report_unsorted(&self, key_type: &'static str, wrapper: &'static str) {
-        let leader = self.core().source().and_then(|source| source.leader.upgrade());
-        if let Some(leader) = leader {
-            leader.node.client.report_unsorted(key_type, wrapper);
-        }
     }
 
     /// Ends the turn if the keys at the ends of a map are from another type. It reads them once while its server is loaded.

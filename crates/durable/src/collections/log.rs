@@ -7,7 +7,6 @@ use std::ops::{Range, RangeBounds};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use values::keys::Order;
 
 use super::elements;
 use super::handle::Handle;
@@ -111,7 +110,7 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
 
     /// The entries with numbers in a range.
     pub fn range(&self, numbers: impl RangeBounds<u64>) -> Rows<'_, u64, T> {
-        Rows::in_range(&self.handle, Order::AsWritten, &numbers)
+        Rows::in_range(&self.handle, &numbers)
     }
 }
 

@@ -9,16 +9,17 @@ use std::ops::RangeBounds;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use values::keys::{self, KeyModel, Order};
+use values::keys::place::Places;
+use values::keys::{self, Class, KeyModel};
 use values::stored::Place;
 
 use super::elements;
 use super::handle::Handle;
 use super::range::Rows;
-use super::state_keys::order_in_turn;
 use crate::format::encoding::ordered;
 use crate::format::encoding::trust::Trust;
 use crate::format::rows::collections::Header;
+use crate::names::MapKey;
 
 /// An ordered map of any size, as a field of a durable server's state. A turn reads and writes only the entries that it uses.
 ///
@@ -32,11 +33,11 @@ use crate::format::rows::collections::Header;
 /// # }
 /// ```
 ///
-/// A range has the order of its keys' values, or fails. Some keys are not stored in that order, and at most 10,000 of those are sorted
-/// in memory. So wrap a `Decimal` in [`ByNumber`](crate::ByNumber) and a time with an offset in [`ByTime`](crate::ByTime), and use
-/// [`Descending`](crate::Descending) for `Reverse`. Variants sort in the order of their declaration, and are found under their aliases.
-/// A key's own `PartialOrd` is found by `#[derive(Wire)]` on the type that holds the map. Elsewhere, call [`Rows::by_partial_ord`].
-/// A key cannot be a struct, and has at most 1,024 encoded bytes.
+/// Equal keys are one key, and a range has the order of their values. So a key is a [`SortKey`](crate::names::SortKey): wrap a `Decimal`
+/// in [`ByNumber`](crate::ByNumber) and a timestamp in [`ByTime`](crate::ByTime), use [`Descending`](crate::Descending) for `Reverse`,
+/// and derive that trait for your own types. Variants sort in the order of their declaration, and are found under their aliases.
+/// [`AsStored`](crate::AsStored) compares any other key by its bytes. A key has at most 1,024 of them, and cannot be a struct with
+/// several named fields.
 ///
 /// Changes commit with their turn. If an entry cannot be read or stored, the turn is rolled back and its caller gets the error.
 /// A map that is dropped or replaced is deleted. It cannot be part of a reply, a message or another collection's element.
@@ -45,12 +46,12 @@ use crate::format::rows::collections::Header;
 /// # Panics
 ///
 /// If it is used after a turn has taken it out of its state, or if it fails outside a turn.
-pub struct Map<K, V> {
+pub struct Map<K: MapKey, V> {
     handle: Handle,
     entries: PhantomData<fn() -> (K, V)>,
 }
 
-impl<K, V> Map<K, V> {
+impl<K: MapKey, V> Map<K, V> {
     /// The number of entries.
     #[must_use]
     pub fn len(&self) -> u64 {
@@ -87,7 +88,7 @@ impl<K, V> Map<K, V> {
     }
 }
 
-impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V> {
+impl<K: MapKey + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V> {
     /// The value of a key.
     pub async fn get<Q: Serialize + ?Sized>(&self, key: &Q) -> Option<V>
     where
@@ -159,13 +160,13 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     }
 
     /// The entries with keys in a range.
-    pub fn range(&self, keys: impl RangeBounds<K>) -> Rows<'_, K, V> {
-        Rows::in_range(&self.handle, order_in_turn::<K>(), &keys)
+    pub fn range(&self, keys: impl RangeBounds<K>) -> Rows<'_, K, V, K::Order> {
+        Rows::in_range(&self.handle, &keys)
     }
 
     /// The entries whose key is a tuple that begins with this value, or with the elements of this tuple.
-    pub fn prefix<P: Serialize + ?Sized>(&self, first: &P) -> Rows<'_, K, V> {
-        Rows::with_prefix(&self.handle, order_in_turn::<K>(), first)
+    pub fn prefix<P: Serialize + ?Sized>(&self, first: &P) -> Rows<'_, K, V, K::Order> {
+        Rows::with_prefix(&self.handle, first)
     }
 
     /// Removes up to `limit` entries and returns them, in their stored order. It works even where ranges and lookups fail, so it can
@@ -183,44 +184,64 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     }
 
     /// The bytes under which a key is stored or would be, and its value. A row keeps its bytes, so that an earlier build finds it too.
-    async fn find(&self, mut key: Bytes) -> (Bytes, Option<Bytes>) {
-        let model = KeyModel::of::<K>(Order::Unknown);
-        let others = match model.other_spellings(&key) {
-            Ok(others) => others,
-            Err(reason) => return self.handle.fail(crate::Error::rolled_back(reason)).await,
-        };
-        let mut found = self.handle.get(&key).await;
-        for other in others {
-            let Some(value) = self.handle.get(&other).await else { continue };
-            if found.replace(value).is_some() {
+    async fn find(&self, key: Bytes) -> (Bytes, Option<Bytes>) {
+        let model = KeyModel::of::<K>();
+        if matches!(model.class, Class::Plain | Class::Converting) {
+            if let Some(value) = self.handle.get(&key).await {
+                return (key, Some(value));
+            }
+        } else {
+            // A map that has rows for both `0.0` and `-0.0` gives each its own.
+            for signed in self.or_fail(model.signs(&key)).await {
+                if let Some((stored, value)) = self.find_by_any_name(&model, &signed).await {
+                    return (stored, Some(value));
+                }
+            }
+            if !model.is_as_stored() {
+                // An equal key may have other bytes if a hand-written `impl SortKey` is wrong.
+                self.or_fail(Places::new(model).of(&key)).await;
+            }
+        }
+        self.handle.check_keys(model.class, keys::check::<K>).await;
+        (key, None)
+    }
+
+    async fn find_by_any_name(&self, model: &KeyModel, key: &Bytes) -> Option<(Bytes, Bytes)> {
+        let mut found = None;
+        for named in self.or_fail(model.names(key)).await {
+            let Some(value) = self.handle.get(&named).await else { continue };
+            if found.replace((named, value)).is_some() {
                 let reason = format!(
                     "a key of the type `{}` has two rows, one of them under an alias: merge them into a new map with `drain`",
                     type_name::<K>()
                 );
                 return self.handle.refuse_keys(reason).await;
             }
-            key = other;
         }
-        if found.is_none() {
-            self.handle.check_keys(model.class, keys::check::<K>).await;
+        found
+    }
+
+    async fn or_fail<T>(&self, result: Result<T, String>) -> T {
+        match result {
+            Ok(value) => value,
+            Err(reason) => self.handle.fail(crate::Error::rolled_back(reason)).await,
         }
-        (key, found)
     }
 }
 
-impl<K, V> Default for Map<K, V> {
+impl<K: MapKey, V> Default for Map<K, V> {
     fn default() -> Self {
         Self { handle: Handle::new(EMPTY), entries: PhantomData }
     }
 }
 
-impl<K, V> Serialize for Map<K, V> {
+impl<K: MapKey, V> Serialize for Map<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.handle.serialize(serializer)
     }
 }
 
-impl<'de, K, V> Deserialize<'de> for Map<K, V> {
+impl<'de, K: MapKey, V> Deserialize<'de> for Map<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(Self {
             handle: Handle::deserialize(deserializer, EMPTY, type_name::<Self>())?,
@@ -229,7 +250,7 @@ impl<'de, K, V> Deserialize<'de> for Map<K, V> {
     }
 }
 
-impl<K, V> fmt::Debug for Map<K, V> {
+impl<K: MapKey, V> fmt::Debug for Map<K, V> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Map").field("len", &self.len()).finish_non_exhaustive()
     }

@@ -7,7 +7,7 @@ use std::ops::RangeBounds;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use values::keys::{self, Class, KeyModel, Order};
+use values::keys::{self, Class, KeyModel};
 use values::stored;
 
 use super::elements::{self, Settle};
@@ -15,10 +15,13 @@ use super::handle::{CheckKey, Handle, PAGE_ROWS_MAX};
 use crate::error::Error;
 use crate::format::encoding::ordered;
 use crate::format::encoding::ranges::{Scan, Selection, Step};
+use crate::names::{HasOrder, Ordered};
 
 /// A range of a [`Map`](crate::Map) or a [`Log`](crate::Log), in ascending order. It is read in pages.
+///
+/// `O` keeps a range of [`AsStored`](crate::AsStored) keys from being read without [`in_stored_order`](Self::in_stored_order).
 #[must_use = "nothing is read until `next` or `take` is awaited"]
-pub struct Rows<'a, K, V> {
+pub struct Rows<'a, K, V, O = Ordered> {
     handle: &'a Handle,
     model: KeyModel,
     /// The rows that have not been returned.
@@ -26,22 +29,22 @@ pub struct Rows<'a, K, V> {
     scan: Option<Box<Scan>>,
     check_key: CheckKey,
     settle: Settle<V>,
-    entries: PhantomData<fn() -> (K, V)>,
+    entries: PhantomData<fn() -> (K, V, O)>,
 }
 
-impl<'a, K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Rows<'a, K, V> {
-    pub(super) fn in_range(handle: &'a Handle, order: Order, keys: &impl RangeBounds<K>) -> Self {
-        Self::new(handle, order, ordered::range(keys).map(Selection::of_range))
+impl<'a, K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned, O> Rows<'a, K, V, O> {
+    pub(super) fn in_range(handle: &'a Handle, keys: &impl RangeBounds<K>) -> Self {
+        Self::new(handle, ordered::range(keys).map(Selection::of_range))
     }
 
-    pub(super) fn with_prefix<P: Serialize + ?Sized>(handle: &'a Handle, order: Order, first: &P) -> Self {
-        Self::new(handle, order, ordered::prefix(first).map(Selection::of_prefix))
+    pub(super) fn with_prefix<P: Serialize + ?Sized>(handle: &'a Handle, first: &P) -> Self {
+        Self::new(handle, ordered::prefix(first).map(Selection::of_prefix))
     }
 
-    fn new(handle: &'a Handle, order: Order, rest: Result<Selection, String>) -> Self {
+    fn new(handle: &'a Handle, rest: Result<Selection, String>) -> Self {
         Self {
             handle,
-            model: KeyModel::of::<K>(order),
+            model: KeyModel::of::<K>(),
             rest,
             scan: None,
             check_key: keys::check::<K>,
@@ -51,7 +54,7 @@ impl<'a, K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Rows<
     }
 }
 
-impl<K: DeserializeOwned, V: DeserializeOwned> Rows<'_, K, V> {
+impl<'a, K: DeserializeOwned, V: DeserializeOwned, O> Rows<'a, K, V, O> {
     /// Reads the remaining rows from the other end.
     pub fn rev(mut self) -> Self {
         if let Ok(rest) = &mut self.rest {
@@ -62,31 +65,26 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Rows<'_, K, V> {
 
     /// Compares keys and bounds as they are stored: a `Decimal` as text, and a variant by its name. Call it before the first row.
     ///
-    /// Nothing is sorted in memory, so it reads any number of rows with any type of key.
-    pub fn in_stored_order(mut self) -> Self {
-        if let Ok(rest) = &mut self.rest {
-            rest.is_as_stored = true;
-        }
-        Self { scan: None, ..self }
-    }
-
-    /// Compares keys and bounds by their `PartialOrd`. Call it before the first row.
-    ///
-    /// A turn does so anyway if `#[derive(Wire)]` sees the map in its state. Use this for any other map whose keys have their own order.
-    pub fn by_partial_ord(self) -> Self
-    where
-        K: PartialOrd,
-    {
-        Self { model: KeyModel::of::<K>(Order::of::<K>()), scan: None, ..self }
+    /// A range of [`AsStored`](crate::AsStored) keys needs it.
+    pub fn in_stored_order(self) -> Rows<'a, K, V> {
+        let Self { handle, model, rest, check_key, settle, .. } = self;
+        let rest = rest.map(Selection::in_stored_order);
+        Rows { handle, model, rest, scan: None, check_key, settle, entries: PhantomData }
     }
 
     /// The next key and its value, or `None` at the end.
-    pub async fn next(&mut self) -> Option<(K, V)> {
+    pub async fn next(&mut self) -> Option<(K, V)>
+    where
+        O: HasOrder,
+    {
         self.read(PAGE_ROWS).await
     }
 
     /// The next rows, at most `limit`.
-    pub async fn take(mut self, limit: usize) -> Vec<(K, V)> {
+    pub async fn take(mut self, limit: usize) -> Vec<(K, V)>
+    where
+        O: HasOrder,
+    {
         let mut rows = Vec::new();
         while rows.len() < limit {
             let Some(row) = self.read((limit - rows.len()).min(PAGE_ROWS_MAX)).await else { break };
@@ -107,23 +105,20 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Rows<'_, K, V> {
             }
         };
         loop {
-            let (span, least) = match scan.step() {
-                Step::Read(span, least) => (span, least),
+            let span = match scan.step() {
+                Step::Read(span) => span,
                 Step::End => return Ok(None),
                 Step::Row(row) => {
                     rest.pass(row.0.clone());
                     return Ok(Some(row));
                 }
             };
-            let page = self.handle.page(span, limit.max(least).min(PAGE_ROWS_MAX)).await;
+            let page = self.handle.page(span, limit).await;
             // Deleted rows count towards a page.
             if page.rows.is_empty() && page.next.is_some() {
                 limit = (limit * 4).min(PAGE_ROWS_MAX);
             }
             scan.add(page)?;
-            if let Some(wrapper) = scan.missing_wrapper.take() {
-                self.handle.report_unsorted(self.model.name, wrapper);
-            }
         }
     }
 
@@ -149,7 +144,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Rows<'_, K, V> {
     }
 }
 
-impl<K, V> fmt::Debug for Rows<'_, K, V> {
+impl<K, V, O> fmt::Debug for Rows<'_, K, V, O> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Rows").finish_non_exhaustive()
     }

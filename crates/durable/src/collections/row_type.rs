@@ -3,7 +3,8 @@
 use std::any::Any;
 
 use bytes::Bytes;
-use genserver::__private::AnyRows;
+use genserver::__private::{AnyRows, KeySearch};
+use genserver::Wire;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use values::cbor::Form;
@@ -13,6 +14,7 @@ use values::stored::{self, forms};
 
 use super::{Log, Map};
 use crate::format::given;
+use crate::names::MapKey;
 
 /// Converts what a tool has written in CBOR into its stored form. Call it in the scope of a system.
 type Read = fn(&[u8]) -> Result<Bytes, String>;
@@ -28,6 +30,11 @@ pub(crate) struct RowType {
 }
 
 impl RowType {
+    /// Of the collection in the state `S` whose type has this name.
+    pub(crate) fn find<S: Wire>(collection: &'static str) -> Option<Self> {
+        KeySearch::run::<S>(collection)?.downcast().ok().map(|found| *found)
+    }
+
     pub(crate) fn of<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned>() -> Self {
         Self {
             key: |given| keys::encode(&stored::decode_exact::<K>(given)?),
@@ -39,7 +46,7 @@ impl RowType {
 }
 
 #[doc(hidden)]
-impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> AnyRows for Map<K, V> {
+impl<K: MapKey + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> AnyRows for Map<K, V> {
     fn describe_rows() -> Box<dyn Any> {
         Box::new(RowType::of::<K, V>())
     }

@@ -12,7 +12,7 @@ use values::stored::{self, forms};
 
 use super::{Kind, Options};
 use crate::collections::row_type::RowType;
-use crate::collections::{Handle, Source, StateKeys, in_state};
+use crate::collections::{Handle, Source, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
 use crate::first_state::{self, FirstState};
@@ -42,7 +42,7 @@ pub(crate) trait AnyKind: Send + Sync {
     /// Of its state.
     fn structure(&self) -> Structure;
 
-    fn state_keys(&self) -> StateKeys;
+    fn find_row_type(&self, collection: &'static str) -> Option<RowType>;
 }
 
 type Look<'a> = &'a mut dyn FnMut(&dyn State, Ignored);
@@ -128,8 +128,8 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
         Structure::of::<S>()
     }
 
-    fn state_keys(&self) -> StateKeys {
-        StateKeys::of::<S>()
+    fn find_row_type(&self, collection: &'static str) -> Option<RowType> {
+        RowType::find::<S>(collection)
     }
 }
 
@@ -298,7 +298,7 @@ impl dyn AnyKind + '_ {
 
     /// The types of the rows of a collection in its state, by the name of that collection's type.
     pub(crate) fn row_type(&self, collection: &'static str) -> Option<RowType> {
-        self.state_keys().row_type(collection)
+        self.find_row_type(collection)
     }
 
     /// A value in CBOR as a state of this version, or of the current one.

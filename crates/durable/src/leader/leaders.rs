@@ -66,12 +66,6 @@ impl Leaders {
     }
 
     pub(crate) fn report(&self, status: &mut Status) {
-        for (key_type, wrapper) in &*locked(&self.node.client.unsorted) {
-            status.problems.push(Problem::UnsortedKeys {
-                key_type: (*key_type).to_owned(),
-                wrapper: (*wrapper).to_owned(),
-            });
-        }
         for leader in self.all() {
             let state = leader.state();
             if state.is_over {

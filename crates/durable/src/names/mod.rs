@@ -43,13 +43,11 @@ use std::sync::Arc;
 use genserver::{Cx, GenServer, Routes, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use values::keys::Order;
 
-pub use self::sort_key::{ElementText, SortKey};
+pub use self::sort_key::{ElementText, HasOrder, MapKey, Ordered, SortKey, Unordered};
 pub use crate::changes::declaration::Changes;
 use crate::client::Client;
 pub use crate::client::query::ParsedPrefix;
-use crate::collections::StateKeys;
 use crate::effects::emit_checked;
 use crate::format::value_type::ValueType;
 use crate::indexes::function::Function;
@@ -121,7 +119,7 @@ impl<S: GenServer + Wire> Server<S> {
     /// The closure only gives the compiler the field's type. [`field!`](crate::field) writes both, unless serde renames the field.
     #[must_use]
     pub const fn field<C>(self, path: &'static str, _field: fn(&S) -> &C) -> Field<C> {
-        Field { kind: self.name, name: path, keys: StateKeys::of::<S>(), collection: PhantomData }
+        Field { kind: self.name, name: path, collection: PhantomData }
     }
 
     /// Finds the mistakes in a kind that [`declare`](Self::declare) would, without a node.
@@ -189,7 +187,7 @@ impl<S, K: SortKey> Name for Index<S, K> {
 /// The handle of an [`Index`]. It is public for the indexes of workflows.
 #[doc(hidden)]
 pub fn declared_index<S, K: SortKey>(kind: &Durable<S>, name: &str) -> Query<K, String> {
-    kind.index(name).with_exact_keys().in_order(Order::AsWritten)
+    kind.index::<K>(name).with_exact_keys()
 }
 
 /// The [`Field`](crate::names::Field) of a collection in a kind's state: `field!(CUSTOMERS, history)`, or `field!(SHOPS, carts.open)`.
@@ -209,7 +207,6 @@ macro_rules! field {
 pub struct Field<C> {
     kind: &'static str,
     name: &'static str,
-    keys: StateKeys,
     collection: PhantomData<fn() -> C>,
 }
 
@@ -236,14 +233,10 @@ impl<C> Name for Field<C> {
     }
 }
 
-impl<K: DeserializeOwned, V: DeserializeOwned> FieldReader<Map<K, V>> {
+impl<K: MapKey + Serialize + DeserializeOwned, V: DeserializeOwned> FieldReader<Map<K, V>> {
     /// The entries of a key's map.
-    pub fn rows(&self, key: impl AsRef<str>) -> Query<K, V> {
-        let rows = self.servers.rows(key, self.field.name);
-        match self.field.keys.find::<K>() {
-            Some(traits) => rows.with_traits(&traits),
-            None => rows,
-        }
+    pub fn rows(&self, key: impl AsRef<str>) -> Query<K, V, K::Order> {
+        self.servers.rows::<K, V>(key, self.field.name).with_exact_keys()
     }
 }
 
@@ -317,17 +310,17 @@ impl<T: Wire> Register<T> {
         Self { name: checked(name, NAME_BYTES_MAX - 1), value: PhantomData }
     }
 
-    /// Sets a key exactly once, after the handler's turn has committed.
+    /// Sets a key exactly once, after the handler's turn has committed. The turn fails unless the app has declared these registers.
     pub fn set<S: GenServer>(self, cx: &mut Cx<S>, key: &str, value: &T) {
         cx.set_register(self.name, key, value);
     }
 
-    /// Removes a key exactly once, after the handler's turn has committed.
+    /// Removes a key, as [`set`](Self::set) sets one.
     pub fn remove<S: GenServer>(self, cx: &mut Cx<S>, key: &str) {
         cx.remove_register(self.name, key);
     }
 
-    /// Has a node reject the callers whose constant has another type.
+    /// Lets a node's handlers write these registers, and has it reject the callers whose constant has another type.
     pub fn declare(self, node: &Service) {
         node.node().add_registers(self.name, ValueType::of::<T>());
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use durable::macros::Wire;
-use durable::{ByNumber, ByTime, Descending, Error, JsonBounds, Kind, ToolQuery, Value};
+use durable::{AsStored, ByNumber, ByTime, Descending, Error, JsonBounds, Kind, ToolQuery, Value};
 use genserver::{JsonMessage, JsonRequest, System};
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
@@ -124,11 +124,13 @@ fn with_indexes() -> Build {
             })
             .index("variant", |order| Some(if order.month == 1 { Err(1) } else { Ok(time(order)) }))
             .index("date", |order| Some(format!("2026-0{}-15", order.month)))
-            .index("instant", |order| jiff::Timestamp::from_millisecond(i64::from(order.month) * 200).ok())
+            .index("instant", |order| {
+                jiff::Timestamp::from_millisecond(i64::from(order.month) * 200).ok().map(AsStored)
+            })
             .index("integer", |order| Some(order.month))
             .index("float", |order| Some(f32::from(order.month)))
             .index("number", |order| Some(ByNumber(Decimal::from(order.month))))
-            .index("unwrapped", |order| Some(Decimal::from(order.month)))
+            .index("unwrapped", |order| Some(AsStored(Decimal::from(order.month))))
             .index("address", |order| Some(IpAddr::from([10, 0, 0, order.month])))
             .index("duration", |order| Some(Duration::from_secs(order.month.into())));
         Ok(app.serve("orders", kind).map(drop)?)

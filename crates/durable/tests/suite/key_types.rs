@@ -1,23 +1,20 @@
-//! Maps whose keys change their type in a deploy, or are not stored in their order.
+//! Maps whose keys change their type in a deploy.
 
-use std::cmp::{Ordering, Reverse};
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use chrono::{DateTime, Utc};
-use durable::macros::Wire;
+use chrono::NaiveDate;
+use durable::macros::{SortKey, Wire};
 use durable::names::{FieldReader, Server};
-use durable::{ByNumber, Error, Kind, Map};
+use durable::{AsStored, ByNumber, Descending, Error, Kind, Map};
 use rust_decimal::Decimal;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::builds::{Build, on_build};
 
-/// A build whose map and index have keys of this type.
+/// A build whose map and index have keys of this type. Its ranges call the method that follows the type.
 macro_rules! build {
-    ($name:ident, $key:ty) => {
+    ($name:ident, $key:ty $(, $order:ident)?) => {
         mod $name {
             use super::*;
 
@@ -47,11 +44,11 @@ macro_rules! build {
                 }
 
                 pub(super) async fn below(&self, key: $key) -> Vec<$key> {
-                    keys(self.rows.range(..key).take(9).await)
+                    keys(self.rows.range(..key)$(.$order())?.take(9).await)
                 }
 
                 pub(super) async fn pop(&mut self) -> Option<$key> {
-                    let (key, ()) = self.rows.range(..).next().await?;
+                    let (key, ()) = self.rows.range(..)$(.$order())?.next().await?;
                     self.rows.remove(&key).await;
                     Some(key)
                 }
@@ -85,14 +82,14 @@ macro_rules! with_board {
     };
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, SortKey)]
 enum OldLane {
     Fast,
     Slow,
     Express,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, SortKey)]
 enum Lane {
     #[serde(alias = "Fast")]
     Express,
@@ -100,23 +97,19 @@ enum Lane {
     Bulk,
 }
 
-/// The highest comes first.
+/// Its `impl` is wrong, and the derive would not compile.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-struct Priority(u8);
+struct Price(Decimal);
 
-impl PartialOrd for Priority {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        other.0.partial_cmp(&self.0)
-    }
-}
+impl durable::names::SortKey for Price {}
 
 build!(old_lanes, (OldLane, u32));
 build!(lanes, (Lane, i64));
 build!(swapped, (u32, String));
-build!(prices, Decimal);
+build!(prices, AsStored<Decimal>, in_stored_order);
 build!(wrapped, ByNumber<Decimal>);
-build!(mixed, (Lane, DateTime<Utc>, Reverse<u8>));
-build!(priorities, Priority);
+build!(mixed, (Lane, NaiveDate, Descending<f64>));
+build!(promised, Price);
 
 fn keys<K, V>(rows: Vec<(K, V)>) -> Vec<K> {
     rows.into_iter().map(|(key, _)| key).collect()
@@ -194,7 +187,7 @@ fn keys_whose_elements_are_swapped_fail_by_name() {
 fn keys_that_gain_a_wrapper_fail_by_name_until_they_are_rewritten() {
     on_build(1, prices::build(), async |site| {
         with_board!(site, prices, |store, board| {
-            board.insert(vec![Decimal::TWO, Decimal::TEN]).await?;
+            board.insert(vec![AsStored(Decimal::TWO), AsStored(Decimal::TEN)]).await?;
         })?;
         site.switch_to(wrapped::build()).await;
         with_board!(site, wrapped, |store, board| {
@@ -212,52 +205,49 @@ fn keys_that_gain_a_wrapper_fail_by_name_until_they_are_rewritten() {
 
 #[tier::slow]
 #[test]
-fn a_range_of_too_many_decimals_fails_and_the_map_stays_usable() {
+fn a_wrong_impl_of_sort_key_fails_by_name_and_misses_no_row() {
     on_build(1, prices::build(), async |site| {
         with_board!(site, prices, |store, board| {
-            let price = |cents| Decimal::new(cents, 2);
-            board.insert((20_000..31_000).chain([999]).map(price).collect()).await?;
-            let words = ["Decimal", "`ByNumber`"];
-            assert_names(board.below(price(2_000)).await, words);
-            let rows = || store.get(durable::field!(prices::BOARDS, rows)).rows("b");
-            assert_names(rows().rev().next().await, words);
-            assert_eq!(rows().in_stored_order().take(usize::MAX).await?.len(), 11_001);
-            assert!(board.has(price(999)).await?);
-            board.rewrite().await?;
+            board.insert(vec![AsStored(Decimal::new(2_000, 2))]).await?;
+        })?;
+        site.switch_to(promised::build()).await;
+        with_board!(site, promised, |store, board| {
+            let price = Price(20.into());
+            let words = ["`ByNumber`", "`AsStored`"];
+            assert_names(board.has(price).await, words);
+            assert_names(board.insert(vec![price]).await, words);
+            assert_names(board.pop().await, words);
+            let rows = || store.get(durable::field!(promised::BOARDS, rows)).rows("b");
+            assert_names(rows().prefix(&price).next().await, words);
+            assert_eq!(keys(rows().in_stored_order().take(9).await?), [price]);
         })
     });
 }
 
 #[tier::slow]
 #[test]
-fn variants_times_and_reversed_keys_have_their_order_in_a_map_and_an_index() {
+fn variants_dates_and_floats_have_their_order_in_a_map_and_an_index() {
     on_build(1, mixed::build(), async |site| {
         with_board!(site, mixed, |store, board| {
-            let all = [(Lane::Slow, 0, 2), (Lane::Slow, 0, 1), (Lane::Slow, 250, 3), (Lane::Bulk, 0, 0)]
-                .map(|(lane, ms, last)| (lane, DateTime::from_timestamp_millis(ms).unwrap(), Reverse(last)));
+            let day = NaiveDate::default();
+            let all = [
+                (Lane::Slow, day, 2.0),
+                (Lane::Slow, day, -0.0),
+                (Lane::Slow, NaiveDate::MAX, 3.0),
+                (Lane::Bulk, day, 0.0),
+            ];
+            let all = all.map(|(lane, day, last)| (lane, day, Descending(last)));
             board.insert(all.to_vec()).await?;
             assert_eq!(board.below(all[3]).await?, all[..3]);
             for name in ["a", "b", "c"] {
                 store.get(mixed::BOARDS).key(name).index(all.to_vec()).await?;
             }
-            let index = || store.kind::<()>("boards").index("latest").range(all[1]..).rev();
+            let from = (Lane::Slow, day, Descending(0.0));
+            let index = || store.kind::<()>("boards").index("latest").range(from..).rev();
             let mut first = index();
             let mut found = first.take(4).await?;
             found.extend(index().after(&first.cursor().unwrap()).take(9).await?);
             assert_eq!(keys(found), [[all[3]; 3], [all[2]; 3], [all[1]; 3]].concat());
-        })
-    });
-}
-
-#[tier::slow]
-#[test]
-fn a_map_has_the_order_that_its_keys_define() {
-    on_build(1, priorities::build(), async |site| {
-        with_board!(site, priorities, |store, board| {
-            board.insert([1, 5, 9].map(Priority).to_vec()).await?;
-            assert_eq!(board.below(Priority(1)).await?, [9, 5].map(Priority));
-            let mut rows = store.get(durable::field!(priorities::BOARDS, rows)).rows("b");
-            assert_eq!(keys(rows.take(1).await?), [Priority(9)]);
         })
     });
 }
@@ -276,64 +266,5 @@ fn ranges_are_called_by_path_with_a_key_that_lacks_partial_ord() {
             let reader = store.get(durable::field!(lanes::BOARDS, rows));
             assert_eq!(keys(FieldReader::<Map<_, _>>::rows(&reader, "b").take(9).await?), [key]);
         })
-    });
-}
-
-#[tier::slow]
-#[test]
-fn any_range_can_ask_for_the_order_of_its_keys() {
-    on_build(1, priorities::build(), async |site| {
-        with_board!(site, priorities, |store, board| {
-            let all = [9, 5, 1].map(Priority);
-            board.insert(all.to_vec()).await?;
-            board.index(all.to_vec()).await?;
-            let boards = store.kind::<()>("boards");
-            let rows = boards.rows::<Priority, ()>("b", "rows");
-            assert_eq!(keys(rows.by_partial_ord().take(9).await?), all);
-            let index = boards.index("latest").range(all[1]..);
-            assert_eq!(keys(index.by_partial_ord().take(9).await?), all[1..]);
-            let mut map = Map::default();
-            for key in all {
-                map.insert(key, ()).await;
-            }
-            assert_eq!(keys(map.range(all[1]..).by_partial_ord().take(9).await), all[1..]);
-        })
-    });
-}
-
-#[derive(Default, Serialize, Deserialize, Wire)]
-struct Tree {
-    children: Vec<Self>,
-    leaves: BTreeMap<u8, Option<Box<Leaf<Priority>>>>,
-}
-
-#[derive(Serialize, Deserialize, Wire)]
-#[serde(bound = "")]
-struct Leaf<K: PartialOrd + Serialize + DeserializeOwned> {
-    rows: Map<K, ()>,
-}
-
-#[durable::macros::server]
-impl Tree {
-    async fn grow(&mut self, priorities: Vec<Priority>) -> Vec<Priority> {
-        let leaf = self.leaves.entry(0).or_default().insert(Box::new(Leaf { rows: Map::default() }));
-        for priority in priorities {
-            leaf.rows.insert(priority, ()).await;
-        }
-        keys(leaf.rows.range(..).take(9).await)
-    }
-}
-
-#[tier::slow]
-#[test]
-fn a_new_map_deep_in_a_recursive_state_has_the_order_of_its_keys() {
-    let build: Build = Arc::new(|app| Ok(app.serve("trees", Kind::<Tree>::default()).map(drop)?));
-    on_build(1, build, async |site| {
-        site.with(async |store| {
-            let all = [9, 5, 1].map(Priority);
-            assert_eq!(store.kind::<Tree>("trees").key("t").grow(all.to_vec()).await?, all);
-            sim::Result::Ok(())
-        })
-        .await
     });
 }

@@ -28,6 +28,7 @@ mod one_seed;
 mod past;
 mod register_writers;
 mod registers;
+mod released_maps;
 mod reminders;
 mod rounding;
 mod rules;

@@ -181,11 +181,6 @@ fn of_data(problem: &Problem, shards: &[ShardStatus]) -> Option<Described> {
             format!("cannot deliver {stream:?} to the consumer {consumer:?}, whose lag is {lag}: {reason:?}"),
             CONSUMER_STALLED,
         ),
-        Problem::UnsortedKeys { key_type, wrapper } => {
-            let problem =
-                format!("has keys of the type `{key_type}`, which are sorted in memory without `{wrapper}`");
-            return Some(("unsorted-keys", Severity::Warning, problem, UNSORTED_KEYS));
-        }
         Problem::StreamFull { stream } => {
             ("stream-full", format!("rejects turns that emit to {stream:?}, which is full"), STREAM_FULL)
         }
@@ -255,8 +250,6 @@ const HOME_DOWN: &str = "start the missing replicas of that shard, and the key f
 const SLOW_TRANSACTION: &str = "it waits for another key or a slow handler, at most until its timeout: see `stuck-handler` and other locked keys, and check connectivity to that shard's leader";
 const ORPHANED: &str = "check whether the transaction has taken effect on its other keys, and run `clusterluck durable resolve <kind> <key>` with `--commit` or `--abort`";
 const WRONG_CLOCK: &str = "check the time synchronisation of all members; reminders follow the majority, and may be late without one";
-const UNSORTED_KEYS: &str =
-    "wrap the key in that type: an index is then rebuilt, and `Map::drain` moves rows to a new field";
 const ARCHIVE_FAILING: &str = "calls still work, and the node keeps trying; if uploads fail, check the archive's mount, address, credentials and space, and give every node the same one; CLUSTERLUCK_ARCHIVE overrides `App::archive`";
 const OPEN_GAP: &str = "see `archive-failing` on all nodes; a first image may still be uploading, and `clusterluck durable backup` works meanwhile";
 const PAST_GAP: &str = "all later times can be restored: `clusterluck durable archive` lists them; this ends when the gap is older than `keep`";

@@ -214,7 +214,6 @@ mod tests {
                 Fault,
                 Serving,
             ),
-            (Problem::UnsortedKeys { key_type: text(), wrapper: text() }, "unsorted-keys", Warning, Serving),
             (Problem::ArchiveFailing { reason: text() }, "archive-failing", Fault, Serving),
             (Problem::ArchiveGap { times: text(), is_open: true }, "archive-gap", Fault, Serving),
             (Problem::ArchiveGap { times: text(), is_open: false }, "archive-gap", Warning, Serving),

@@ -1,7 +1,8 @@
 //! The keys of maps and indexes: their bytes, which of them are one key, and in which order they come.
 //!
-//! [`ordered`] has the bytes, and [`sorting`] the wrappers for types that those do not sort. Stored keys keep their bytes, and their
-//! types need no trait but serde's. So a [`KeyModel`] watches a type read a key, and [`place`] derives bytes that sort as the value does.
+//! [`ordered`] has the bytes, and [`sorting`] the wrappers for types that those do not sort. Stored keys keep their bytes, in which
+//! a variant has its name and a zero has its sign. So a [`KeyModel`] watches a type read a key, and [`place`] derives bytes that sort as
+//! the value does.
 
 mod key_type;
 pub mod ordered;
@@ -22,7 +23,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 pub use self::key_type::KeyType;
-use self::sorting::{ByNumber, ByTime, Descending};
+use self::sorting::{AsStored, ByNumber, ByTime, Descending};
 use self::trace::{Failure, Name, Part, Role, Trace};
 use crate::assumptions;
 use crate::stored::{Tree, Value};
@@ -34,91 +35,74 @@ pub struct KeyModel {
     pub name: &'static str,
     /// Which checks its keys need.
     pub class: Class,
-    /// What is known of its order.
-    pub order: Order,
     trace: fn(&[u8]) -> Trace,
-}
-
-/// What a type of key offers beyond `Deserialize`.
-#[derive(Debug)]
-pub struct KeyTraits {
-    /// Its own order, if it has `PartialOrd`.
-    pub order: Order,
-    /// Its check of bounds and cursors.
-    pub key_type: KeyType,
 }
 
 /// What the name of a type shows. Each class needs the checks of those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// It reads any key as it is stored.
+    /// It reads any key as it is stored, and has only the two zeros of a float as spellings of one key.
     Untyped,
     /// Its keys sort as its values do, and it reads only what it would write.
     Plain,
-    /// It also reads the keys of other types, as a float reads an integer.
+    /// It also reads the keys of other types, as a `Uuid` reads a text.
     Converting,
-    /// It may have aliases, or another order.
+    /// It may have variants, dates or floats.
     Traced,
-}
-
-/// What is known of a type's order, beyond what serde shows.
-#[derive(Debug, Clone, Copy)]
-pub enum Order {
-    /// Only `Deserialize` is known of it.
-    Unknown,
-    /// It has none of its own, or is a `SortKey`.
-    AsWritten,
-    /// That of its `PartialOrd`.
-    Own(Ranks),
-}
-
-/// Gives keys numbers that compare as they do. A key that is unreadable or NaN has none.
-pub type Ranks = fn(&[&Bytes]) -> Vec<Option<usize>>;
-
-impl Order {
-    /// The order of a `K`.
-    pub fn of<K: DeserializeOwned + PartialOrd>() -> Self {
-        // These are meant to sort otherwise than they compare.
-        let wrapped_texts = [type_name::<ByNumber<String>>(), type_name::<ByTime<String>>()];
-        match wrapped_texts.iter().any(|name| type_name::<K>().contains(name)) {
-            true => Self::AsWritten,
-            false => Self::Own(ranks::<K>),
-        }
-    }
 }
 
 impl KeyModel {
     /// The model of a `K`.
-    pub fn of<K: DeserializeOwned>(order: Order) -> Self {
+    pub fn of<K: DeserializeOwned>() -> Self {
         let name = type_name::<K>();
         let address = (name.as_ptr().addr(), name.len());
         let class = CLASSES.with_borrow_mut(|known| *known.entry(address).or_insert_with(|| class_of(name)));
-        Self { name, class, order, trace: trace::trace::<K> }
+        let trace = if class == Class::Untyped { trace::trace::<IgnoredAny> } else { trace::trace::<K> };
+        Self { name, class, trace }
     }
 
-    /// The other bytes under which a build may have stored this key, because its variants or fields have aliases.
-    pub fn other_spellings(&self, key: &Bytes) -> Result<Vec<Bytes>, String> {
-        let mut others = Vec::new();
-        if self.class < Class::Traced {
-            return Ok(others);
+    /// Whether the type is [`AsStored`].
+    pub fn is_as_stored(&self) -> bool {
+        contents_of::<AsStored<()>>(self.name).is_some()
+    }
+
+    /// All bytes under which a build may have stored this key. These bytes come first.
+    pub fn spellings(&self, key: &Bytes) -> Result<Vec<Bytes>, String> {
+        let mut all = Vec::new();
+        for signed in self.signs(key)? {
+            all.extend(self.names(&signed)?);
         }
-        // From the end, so that the parts before a replaced one keep their offsets.
-        for part in (self.trace)(key).parts.iter().rev() {
-            let Role::Name(name) = &part.role else { continue };
-            let mut respelled = Vec::new();
-            for alias in self.declaration(key, part, name).aliases {
-                let alias = Tree::Text(alias.to_owned());
-                respelled.extend(others.iter().chain([key]).map(|key| part.replaced(key, &alias)));
-            }
-            others.extend(respelled);
-            if others.len() >= SPELLINGS_MAX {
-                return Err(format!(
-                    "aliases give a key of the type `{}` more than {SPELLINGS_MAX} stored forms: use `#[serde(rename)]` instead",
-                    self.name
-                ));
-            }
-        }
-        Ok(others)
+        Ok(all)
+    }
+
+    /// This key, and then the same with each other sign of its floats that are zero.
+    pub fn signs(&self, key: &Bytes) -> Result<Vec<Bytes>, String> {
+        let parts = if self.is_as_stored() { Vec::new() } else { self.parts(key) };
+        let other_zero = |part: &Part| {
+            let is_other = |zero: &Tree| !matches!(&part.role, Role::Scalar(own) if own == zero);
+            part.zeros().into_iter().flatten().filter(is_other).collect()
+        };
+        respelled(key, &parts, other_zero).ok_or_else(|| {
+            format!(
+                "a key of the type `{}` has too many floats that are zero: wrap it in `AsStored`",
+                self.name
+            )
+        })
+    }
+
+    /// This key, and then the same with each alias of its variants and fields.
+    pub fn names(&self, key: &Bytes) -> Result<Vec<Bytes>, String> {
+        let aliases = |part: &Part| {
+            let Role::Name(name) = &part.role else { return Vec::new() };
+            let aliases = self.declaration(key, part, name).aliases;
+            aliases.into_iter().map(|alias| Tree::Text(alias.to_owned())).collect()
+        };
+        respelled(key, &self.parts(key), aliases).ok_or_else(|| {
+            format!(
+                "aliases give a key of the type `{}` more than {SPELLINGS_MAX} stored forms: use `#[serde(rename)]` instead",
+                self.name
+            )
+        })
     }
 
     /// Fails if no key of this type can begin with these elements, as when a wrapper is missing.
@@ -132,10 +116,13 @@ impl KeyModel {
         Ok(())
     }
 
-    /// How many of the first elements of a tuple are [plain](Class::Plain).
-    pub fn plain_elements(&self) -> usize {
-        let elements = self.name.strip_prefix('(').into_iter().flat_map(|list| list.split(", "));
-        elements.take_while(|name| !name.contains('(') && class_of(name) == Class::Plain).count()
+    /// The parts of a key, unless none of them can have another spelling or another place.
+    fn parts(&self, key: &[u8]) -> Vec<Part> {
+        match self.class {
+            Class::Traced => (self.trace)(key).parts,
+            Class::Untyped if ordered::may_have_zero(key) => (self.trace)(key).parts,
+            _ => Vec::new(),
+        }
     }
 
     fn declaration(&self, key: &[u8], part: &Part, name: &Name) -> Declaration {
@@ -187,7 +174,7 @@ type Identities = Rc<[Option<u64>]>;
 pub fn encode<K: Serialize + DeserializeOwned>(key: &K) -> Result<Bytes, String> {
     let stored = ordered::encode(key)?;
     let (read, _) = ordered::decode::<K>(&stored)?;
-    if KeyModel::of::<K>(Order::Unknown).class == Class::Traced && !is_stored_as(&read, &stored) {
+    if KeyModel::of::<K>().class == Class::Traced && !is_stored_as(&read, &stored) {
         return Err(format!(
             "a key of the type `{}` is read back as another key: make it read what it writes",
             type_name::<K>()
@@ -218,26 +205,25 @@ pub fn misfit(key_type: &str) -> String {
 /// Whether a lookup of the key finds these bytes.
 fn is_stored_as<K: Serialize + DeserializeOwned>(key: &K, stored: &[u8]) -> bool {
     let Ok(written) = ordered::encode(key) else { return false };
-    let others = || KeyModel::of::<K>(Order::Unknown).other_spellings(&written).unwrap_or_default();
-    stored.starts_with(&written) || others().iter().any(|other| stored.starts_with(other))
+    let spellings = || KeyModel::of::<K>().spellings(&written).unwrap_or_default();
+    stored.starts_with(&written) || spellings().iter().any(|other| stored.starts_with(other))
 }
 
-fn ranks<K: DeserializeOwned + PartialOrd>(keys: &[&Bytes]) -> Vec<Option<usize>> {
-    let mut sorted = Vec::<(usize, Box<K>)>::new();
-    for (index, key) in keys.iter().enumerate() {
-        let Ok((key, _)) = ordered::decode::<Box<K>>(key) else { continue };
-        // `sort_by` may panic if the order is not total.
-        if key.partial_cmp(&key).is_some() {
-            sorted.insert(sorted.partition_point(|(_, other)| *other <= key), (index, key));
+/// A key, and each that has other elements in some of its parts. `None` if they are too many.
+fn respelled(key: &Bytes, parts: &[Part], others: impl Fn(&Part) -> Vec<Tree>) -> Option<Vec<Bytes>> {
+    let mut keys = vec![key.clone()];
+    // From the end, so that the parts before a replaced one keep their offsets.
+    for part in parts.iter().rev() {
+        let mut more = Vec::new();
+        for other in others(part) {
+            more.extend(keys.iter().map(|key| part.replaced(key, &other)));
+        }
+        keys.extend(more);
+        if keys.len() > SPELLINGS_MAX {
+            return None;
         }
     }
-    let mut ranks = vec![None; keys.len()];
-    for (rank, equal) in sorted.chunk_by(|one, next| one.1 >= next.1).enumerate() {
-        for (index, _) in equal {
-            ranks[*index] = Some(rank);
-        }
-    }
-    ranks
+    Some(keys)
 }
 
 fn class_of(name: &str) -> Class {
@@ -250,8 +236,9 @@ fn class_of(name: &str) -> Class {
         type_name::<SystemTime>(),
         path_of::<Option<()>>(),
         path_of::<Vec<()>>(),
+        path_of::<AsStored<()>>(),
     ];
-    let converting = ["f32", "f64", type_name::<Bytes>(), path_of::<Descending<()>>()];
+    let converting = [type_name::<Bytes>(), path_of::<Descending<()>>()];
     let mut class = Class::Plain;
     let mut words = name.split(|letter| "<>()[],; ".contains(letter));
     while let Some(word) = words.next() {
@@ -260,7 +247,7 @@ fn class_of(name: &str) -> Class {
             class = Class::Converting;
         } else if converting.contains(&word) || assumptions::is_id_or_time_zone(word) {
             class = Class::Converting;
-        } else if word.contains("::") && !plain.contains(&word) {
+        } else if ["f32", "f64"].contains(&word) || (word.contains("::") && !plain.contains(&word)) {
             return Class::Traced;
         }
     }

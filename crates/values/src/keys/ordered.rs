@@ -64,6 +64,11 @@ pub(crate) fn escaped(contents: &[u8]) -> impl Iterator<Item = u8> {
     contents.iter().flat_map(|byte| [*byte].into_iter().chain((*byte == END).then_some(ABOVE)))
 }
 
+/// It is `true` for each key with a float that is zero, and for few others. It does not see into a `Descending`.
+pub(crate) fn may_have_zero(key: &[u8]) -> bool {
+    key.windows(3).any(|bytes| matches!(bytes, [F32 | F64, 0x80, 0] | [F32 | F64, 0x7F, 0xFF]))
+}
+
 /// Two parts of a row's key, one after the other.
 pub fn joined(first: &[u8], second: &[u8]) -> Bytes {
     [first, second].concat().into()

@@ -1,16 +1,12 @@
 //! The place of a stored key in the order of values.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
-use super::ordered;
-use super::sorting::{decimal, instant, inverted};
 use super::trace::{Part, Role, Text};
-use super::{KeyModel, Order, Ranks};
+use super::{Class, KeyModel, ordered};
 use crate::assumptions::{KeyText, key_text};
 use crate::stored::Tree;
 
@@ -25,31 +21,15 @@ pub struct Place {
     pub corrections: Vec<Correction>,
 }
 
-/// Bytes of a key that do not sort as their value does, and some that do.
+/// Bytes of a key that do not sort as their value does, and some that do. They are one of a few alternatives, such as variants, so a
+/// scan can visit each.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Correction {
     /// Where they lie in the key.
     pub bytes: Range<usize>,
     sorted: Vec<u8>,
-    /// Why they do not sort.
-    pub cause: Cause,
-}
-
-/// Why a part of a key does not sort as its value does.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Cause {
-    /// One of a few alternatives, such as variants. A scan can visit each.
-    Choice,
-    /// The fraction of a second, or a year with a sign.
-    Digits,
-    /// A decimal number as a text.
-    Number,
-    /// A time with any offset.
-    Time,
-    /// The contents of a `std::cmp::Reverse`.
-    Reverse,
-    /// A text that its type parses, into a value of unknown order.
-    Parsed,
+    /// The lowest and the highest alternative. They are empty if any bytes may be one.
+    alternatives: [Vec<u8>; 2],
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -61,7 +41,6 @@ enum Meaning {
     },
     Number,
     Time,
-    Parsed,
 }
 
 /// Finds the places of keys of one type.
@@ -77,12 +56,18 @@ impl Place {
     /// The start of `value` that all keys share which have the same first `length` bytes.
     pub fn value_of_first(&self, length: usize) -> Vec<u8> {
         let end = self.beyond(length).next().map_or(length, |next| next.bytes.start.min(length));
-        corrected(&self.key, 0..end.min(self.key.len()), &self.corrections)
+        corrected(&self.key[..end.min(self.key.len())], &self.corrections)
     }
 
     /// The corrections that do not lie within the first `length` bytes.
     pub fn beyond(&self, length: usize) -> impl Iterator<Item = &Correction> {
         self.corrections.iter().filter(move |correction| correction.bytes.end > length)
+    }
+
+    /// The starts of the lowest and the highest key that a correction may move past this one.
+    pub fn rivals(&self, correction: &Correction) -> [Bytes; 2] {
+        let start = &self.key[..correction.bytes.start];
+        correction.alternatives.each_ref().map(|alternative| ordered::joined(start, alternative))
     }
 
     /// How many bytes two keys share.
@@ -91,15 +76,9 @@ impl Place {
     }
 }
 
-impl Cause {
-    /// The wrapper with which such keys are stored in their order.
-    pub fn wrapper(self) -> Option<&'static str> {
-        match self {
-            Self::Number => Some("ByNumber"),
-            Self::Time | Self::Digits => Some("ByTime"),
-            Self::Reverse => Some("Descending"),
-            Self::Choice | Self::Parsed => None,
-        }
+impl Correction {
+    fn new(bytes: Range<usize>, sorted: Vec<u8>) -> Self {
+        Self { bytes, sorted, alternatives: Default::default() }
     }
 }
 
@@ -109,87 +88,49 @@ impl Places {
         Self { model, meanings: BTreeMap::new() }
     }
 
-    /// The place of a stored key.
-    pub fn of(&mut self, key: &Bytes) -> Place {
-        let mut corrections = Vec::<Correction>::new();
-        for (position, part) in (self.model.trace)(key).parts.iter().enumerate() {
+    /// The place of a stored key. It fails for a part that needs a wrapper, which only a hand-written `impl SortKey` can let in.
+    pub fn of(&mut self, key: &Bytes) -> Result<Place, String> {
+        let mut corrections = Vec::new();
+        for (position, part) in self.model.parts(key).iter().enumerate() {
             match &part.role {
-                Role::Scalar(_) => {}
+                Role::Scalar(_) => corrections.extend(of_zero(part)),
+                Role::Text(_) if self.model.class == Class::Untyped => {}
                 Role::Text(text) => {
                     let meaning = self.meanings.entry((position, text.types[0]));
-                    let meaning = *meaning.or_insert_with(|| meaning_of(&self.model, key, part, text));
-                    corrections.extend(of_text(part, &text.text, meaning));
+                    match *meaning.or_insert_with(|| meaning_of(&self.model, key, part, text)) {
+                        Meaning::Text => {}
+                        // `00.25Z` is below `00Z`.
+                        Meaning::Calendar { .. } if text.text.ends_with('Z') => {
+                            return Err(self.refusal("ByTime"));
+                        }
+                        Meaning::Calendar { has_long_years } => {
+                            corrections.extend(of_year(part, &text.text, has_long_years).unwrap_or_default());
+                        }
+                        Meaning::Number => return Err(self.refusal("ByNumber")),
+                        Meaning::Time => return Err(self.refusal("ByTime")),
+                    }
                 }
                 Role::Name(name) if name.variant.is_none() && name.known.len() == 1 => {}
                 Role::Name(name) => {
                     let position = self.model.declaration(key, part, name).position;
-                    corrections.push(Correction {
-                        bytes: name.variant.unwrap_or(part.bytes.start)..part.bytes.end,
-                        sorted: part.stored(&ordered::joined(&[ordered::TEXT], &position.to_be_bytes())),
-                        cause: Cause::Choice,
-                    });
+                    corrections.push(Correction::new(
+                        name.variant.unwrap_or(part.bytes.start)..part.bytes.end,
+                        part.stored(&ordered::joined(&[ordered::TEXT], &position.to_be_bytes())),
+                    ));
                 }
-                Role::Reversed => {
-                    let before = corrections.partition_point(|other| other.bytes.start < part.bytes.start);
-                    let within = corrections.split_off(before);
-                    corrections.push(reversed(key, part, &within));
-                }
+                Role::Reversed => return Err(self.refusal("Descending")),
             }
         }
-        let value = match corrections.is_empty() {
-            true => key.clone(),
-            false => corrected(key, 0..key.len(), &corrections).into(),
-        };
-        Place { key: key.clone(), value, corrections }
+        let value = if corrections.is_empty() { key.clone() } else { corrected(key, &corrections).into() };
+        Ok(Place { key: key.clone(), value, corrections })
     }
 
-    /// Whether the type's own order is that of the places, for keys that differ from this one in one part.
-    pub fn agree_around(&mut self, key: &Bytes, ranks: Ranks) -> bool {
-        let parts = (self.model.trace)(key).parts;
-        let shape = (ranks as usize, parts.len());
-        if let Some(verdict) = VERDICTS.with_borrow(|known| known.get(&shape).copied()) {
-            return verdict;
-        }
-        let mut places = vec![self.of(key)];
-        for part in &parts {
-            for sample in samples(&part.role) {
-                let other = part.replaced(key, &sample);
-                let trace = self.model.probe(&other);
-                if trace.failure.is_none() && trace.accepted > 0 {
-                    places.push(self.of(&other));
-                }
-            }
-        }
-        places.sort_by(|one, other| one.value.cmp(&other.value));
-        let verdict = catch_unwind(AssertUnwindSafe(|| ascend(&places, ranks))).unwrap_or(false);
-        VERDICTS.with_borrow_mut(|known| known.insert(shape, verdict));
-        verdict
-    }
-}
-
-/// Whether these keys ascend in their type's own order.
-pub fn ascend<'a>(places: impl IntoIterator<Item = &'a Place>, ranks: Ranks) -> bool {
-    ranks(&Vec::from_iter(places.into_iter().map(|place| &place.key))).into_iter().flatten().is_sorted()
-}
-
-/// Values on which the usual hand-written orders differ from the stored one.
-fn samples(role: &Role) -> Vec<Tree> {
-    let texts = |texts: &[&str]| texts.iter().map(|text| Tree::Text((*text).to_owned())).collect();
-    match role {
-        Role::Name(name) => texts(name.known),
-        Role::Text(_) => texts(&[
-            "a", "B", "b", "aa", "a/b", "a-b", "a9", "a10", "9", "10", "1.9", "1.10", "1.9.0", "1.10.0",
-        ]),
-        Role::Scalar(Tree::Bool(value)) => vec![Tree::Bool(!value)],
-        Role::Scalar(Tree::F32(_)) => [-2.0, 0.5, 1.0_f32].map(|number| Tree::F32(number.to_bits())).into(),
-        Role::Scalar(Tree::F64(_)) => [-2.0, 0.5, 1.0_f64].map(|number| Tree::F64(number.to_bits())).into(),
-        Role::Scalar(Tree::Bytes(bytes)) => {
-            [0, 1, 200].map(|byte| Tree::Bytes(vec![byte; bytes.len()])).into()
-        }
-        Role::Scalar(_) => {
-            [0, 1, 2, 9, 10, 255, 256].map(Tree::Unsigned).into_iter().chain([Tree::Negative(-2)]).collect()
-        }
-        Role::Reversed => Vec::new(),
+    fn refusal(&self, wrapper: &str) -> String {
+        format!(
+            "keys of the type `{}` are not stored as their values compare, despite an `impl SortKey`: use `{wrapper}` in an \
+             index or a new map; to keep the rows of a stored map, wrap its whole key in `AsStored`",
+            self.model.name
+        )
     }
 }
 
@@ -207,80 +148,50 @@ fn meaning_of(model: &KeyModel, key: &[u8], part: &Part, text: &Text) -> Meaning
         Meaning::Number
     } else if reads("2001-01-01T00:00:00.250Z") {
         Meaning::Time
-    } else if matches!(model.order, Order::AsWritten) {
-        Meaning::Text
     } else {
-        Meaning::Parsed
+        Meaning::Text
     }
 }
 
-fn of_text(part: &Part, text: &str, meaning: Meaning) -> Vec<Correction> {
-    let known = match meaning {
-        Meaning::Text => return Vec::new(),
-        Meaning::Calendar { has_long_years } => {
-            return of_calendar(part, text, has_long_years).unwrap_or_default();
-        }
-        Meaning::Number => decimal(text).map(|[sorted, _]| (sorted, Cause::Number)),
-        Meaning::Time => instant(text).map(|sorted| (sorted, Cause::Time)),
-        Meaning::Parsed => None,
-    };
-    let (sorted, cause) = known.unwrap_or_else(|| (text.to_owned(), Cause::Parsed));
-    vec![Correction {
-        bytes: part.bytes.clone(),
-        sorted: part.stored(&ordered::element(&Tree::Text(sorted))),
-        cause,
-    }]
+/// `-0.0` has the place of `0.0`. No float is stored between them.
+fn of_zero(part: &Part) -> Option<Correction> {
+    let mut alternatives = part.zeros()?.map(|zero| part.stored(&ordered::element(&zero)));
+    let sorted = alternatives[0].clone();
+    alternatives.sort();
+    Some(Correction { bytes: part.bytes.clone(), sorted, alternatives })
 }
 
-/// Such a text sorts rightly, except that `00.25Z` is below `00Z`, and that a year beyond 0 to 9999 has a sign.
-fn of_calendar(part: &Part, text: &str, has_long_years: bool) -> Option<Vec<Correction>> {
+/// A date sorts rightly, except that a year beyond 0 to 9999 has a sign.
+fn of_year(part: &Part, text: &str, has_long_years: bool) -> Option<Vec<Correction>> {
     let mut corrections = Vec::new();
     let start = part.bytes.start + 1;
-    let mut correct = |letters: Range<usize>, sorted: &str, cause| {
+    let mut correct = |letters: Range<usize>, sorted: &str| {
         let bytes = start + letters.start..start + letters.end;
-        corrections.push(Correction { bytes, sorted: part.stored(sorted.as_bytes()), cause });
+        corrections.push(Correction::new(bytes, part.stored(sorted.as_bytes())));
     };
     let (first, rest) = text.split_at_checked(1)?;
     let year_end = 1 + rest.find('-')?;
     if has_long_years {
-        correct(0..1, if first == "+" { "~" } else { first }, Cause::Choice);
+        correct(0..1, if first == "+" { "~" } else { first });
     }
     if ["+", "-"].contains(&first) {
         let year: i32 = text[..year_end].parse().ok()?;
-        correct(1..year_end, &format!("{:010}", year.abs_diff(i32::MIN)), Cause::Digits);
-    }
-    if let Some(time) = text.strip_suffix('Z') {
-        let seconds_end = year_end + "-01-01T00:00:00".len();
-        let fraction = time.get(seconds_end..)?.trim_start_matches('.');
-        correct(seconds_end..text.len(), &format!("{fraction:0<9}"), Cause::Digits);
+        // With the hyphen after it, so that no year is the start of another.
+        let month_start = year_end + 1;
+        correct(1..month_start, &format!("{:010}", year.abs_diff(i32::MIN)));
     }
     Some(corrections)
 }
 
-fn reversed(key: &[u8], part: &Part, within: &[Correction]) -> Correction {
-    let mut contents = corrected(key, part.bytes.clone(), within);
-    // No contents may be the start of others, which would sort first both ways.
-    contents.extend(part.stored(&[0]));
-    let mut sorted = part.stored(&[ordered::TEXT]);
-    sorted.extend(inverted(&contents));
-    let stricter = [Cause::Parsed, Cause::Number, Cause::Time];
-    let cause = stricter.into_iter().find(|cause| within.iter().any(|inner| inner.cause == *cause));
-    Correction { bytes: part.bytes.clone(), sorted, cause: cause.unwrap_or(Cause::Reverse) }
-}
-
-/// Some bytes of a key, with the corrections that end within them.
-fn corrected(key: &[u8], mut bytes: Range<usize>, corrections: &[Correction]) -> Vec<u8> {
+/// The first bytes of a key, with the corrections that end within them.
+fn corrected(start: &[u8], corrections: &[Correction]) -> Vec<u8> {
     let mut value = Vec::new();
-    for correction in corrections.iter().take_while(|correction| correction.bytes.end <= bytes.end) {
-        value.extend(&key[bytes.start..correction.bytes.start]);
+    let mut copied = 0;
+    for correction in corrections.iter().take_while(|correction| correction.bytes.end <= start.len()) {
+        value.extend(&start[copied..correction.bytes.start]);
         value.extend(&correction.sorted);
-        bytes.start = correction.bytes.end;
+        copied = correction.bytes.end;
     }
-    value.extend(&key[bytes]);
+    value.extend(&start[copied..]);
     value
-}
-
-thread_local! {
-    /// Those of [`Places::agree_around`], by the address of the order and the number of parts.
-    static VERDICTS: RefCell<BTreeMap<(usize, usize), bool>> = const { RefCell::new(BTreeMap::new()) };
 }

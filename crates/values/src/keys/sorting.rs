@@ -39,6 +39,31 @@ pub struct ByTime<T>(pub T);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Descending<T>(pub T);
 
+/// A key of any type, which is compared by its stored bytes. A `Map<AsStored<K>, V>` has the rows of a `Map<K, V>`.
+///
+/// ```
+/// # use values::keys::{ordered::encode as stored, sorting::AsStored};
+/// use rust_decimal::Decimal;
+///
+/// let (short, long) = (Decimal::new(20, 0), Decimal::new(2_000, 2));
+/// assert_eq!(stored(&AsStored(short))?, stored(&short)?);
+/// assert_ne!(AsStored(short), AsStored(long)); // "20" and "20.00"
+/// # Ok::<(), String>(())
+/// ```
+///
+/// It wraps the whole key, and not an element of a tuple. A range of such keys needs `in_stored_order`. In JSON it is its contents.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct AsStored<T>(pub T);
+
+impl<T: Serialize> PartialEq for AsStored<T> {
+    fn eq(&self, other: &Self) -> bool {
+        encode_as(self, Form::Compact) == encode_as(other, Form::Compact)
+    }
+}
+
+impl<T: Serialize> Eq for AsStored<T> {}
+
 /// A wrapper in a stored key. The names let a tool show it without its type, and Python can write the first two as JSON.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Wrapped {

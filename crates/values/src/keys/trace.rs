@@ -15,7 +15,7 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Expected,
 
 use super::contents_of;
 use super::ordered;
-use super::sorting::{Descending, Wrapped, inverted};
+use super::sorting::{AsStored, Descending, Wrapped, inverted};
 use crate::assumptions::{is_derived_name, is_derived_visitor};
 use crate::stored::Tree;
 
@@ -27,8 +27,6 @@ pub(super) struct Trace {
     /// The end of the last element that its type has accepted.
     pub(super) accepted: usize,
     pub(super) failure: Option<Failure>,
-    /// The whole key is a list of any length, so its end is part of its value.
-    is_list: bool,
 }
 
 pub(super) struct Part {
@@ -91,6 +89,15 @@ pub(super) fn trace<K: DeserializeOwned>(key: &[u8]) -> Trace {
 }
 
 impl Part {
+    /// If it is a float that is zero, that float with a plus and with a minus.
+    pub(super) fn zeros(&self) -> Option<[Tree; 2]> {
+        match self.role {
+            Role::Scalar(Tree::F32(bits)) if bits << 1 == 0 => Some([0, 1 << 31].map(Tree::F32)),
+            Role::Scalar(Tree::F64(bits)) if bits << 1 == 0 => Some([0, 1 << 63].map(Tree::F64)),
+            _ => None,
+        }
+    }
+
     /// These bytes as they would be stored at its place.
     pub(super) fn stored(&self, bytes: &[u8]) -> Vec<u8> {
         stored(bytes.to_vec(), self.inversions)
@@ -162,17 +169,15 @@ impl<'a> Reader<'a> {
     ) -> Result<T, Failure> {
         if let Some(contents) = contents_of::<std::cmp::Reverse<()>>(name) {
             let trace = self.trace;
-            let is_whole = self.is_whole;
-            let mut part = Part { bytes: self.bytes(), inversions: self.inversions, role: Role::Reversed };
+            let part = Part { bytes: self.bytes(), inversions: self.inversions, role: Role::Reversed };
             let value = self.enter(contents, read);
-            part.bytes.end += usize::from(is_whole && trace.borrow().is_list);
             trace.borrow_mut().parts.push(part);
             return value;
         }
         if let Some(contents) = contents_of::<Descending<()>>(name) {
             return self.descend().ok_or(Failure::Structure)?.enter(contents, read);
         }
-        if let Some(contents) = contents_of::<Box<()>>(name) {
+        if let Some(contents) = contents_of::<Box<()>>(name).or_else(|| contents_of::<AsStored<()>>(name)) {
             return self.enter(contents, read);
         }
         self.type_name = name;
@@ -327,7 +332,6 @@ impl<'de> Deserializer<'de> for Reader<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Failure> {
-        self.trace.borrow_mut().is_list |= self.is_whole;
         self.elements(visitor)
     }
 

@@ -20,7 +20,7 @@ pub(super) struct Customer {
     cart: Cart,
 }
 
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize, clusterluck::SortKey)]
 enum Tier {
     #[default]
     Basic,

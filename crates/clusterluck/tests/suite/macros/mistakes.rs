@@ -53,7 +53,7 @@ fn each_mistake_is_explained_at_its_line() {
 #[cfg(feature = "workflow")]
 #[test]
 fn each_mistake_in_a_workflow_is_explained_at_its_line() {
-    assert_explained("workflows_none.rs", &["workflows.rs", "names.rs"]);
+    assert_explained("workflows_none.rs", &["workflows.rs", "names.rs", "keys.rs"]);
 }
 
 fn assert_explained(correct: &str, programs: &[&str]) {

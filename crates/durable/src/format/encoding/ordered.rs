@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use shards::rows::Span;
 use values::keys::ordered::{ABOVE, elements};
-pub(crate) use values::keys::ordered::{END, decode, encode, joined, number, rest, split};
+pub(crate) use values::keys::ordered::{END, decode, encode, joined, number, rest};
 
 /// All keys.
 pub(crate) fn all() -> Span {

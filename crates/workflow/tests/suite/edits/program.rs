@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use durable::macros::Wire;
 use durable::names::EventStream;
-use durable::{DurableAddr, DurableCx, Kind, Map, Store, Stream};
+use durable::{AsStored, DurableAddr, DurableCx, Kind, Map, Store, Stream};
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
 use workflow::names::Signal;
@@ -28,7 +28,7 @@ macro_rules! program {
                 items: Vec<Item>,
                 indexed: Option<usize>,
                 rows: Map<u8, Item>,
-                keys: Map<Item, u8>,
+                keys: Map<AsStored<Item>, u8>,
             }
 
             #[durable::macros::server]
@@ -63,7 +63,7 @@ macro_rules! program {
                         Place::Reminder => cx.remind("post", REMINDER_DELAY, DeskPost { key, item }),
                         Place::Event => cx.emit(&key, &item),
                         Place::Row => drop(self.rows.insert(0, item).await),
-                        Place::MapKey | Place::Lookup => drop(self.keys.insert(item, 0).await),
+                        Place::MapKey | Place::Lookup => drop(self.keys.insert(AsStored(item), 0).await),
                         Place::IndexKey => self.indexed = Some(at),
                         _ => self.items.push(item),
                     }
@@ -79,13 +79,13 @@ macro_rules! program {
                         see(&key, &item);
                         self.rows.insert(0, item).await;
                     }
-                    for (item, _) in self.keys.range(..).take(1).await {
+                    for (AsStored(item), _) in self.keys.range(..).in_stored_order().take(1).await {
                         see(&key, &item);
                     }
                 }
 
                 pub(in crate::edits) async fn has(&self, item: Item) -> bool {
-                    self.keys.contains_key(&item).await
+                    self.keys.contains_key(&AsStored(item)).await
                 }
             }
 
@@ -113,7 +113,8 @@ macro_rules! program {
 
             pub(in crate::edits) fn build() -> Build {
                 Arc::new(|app| {
-                    let entry = |desk: &Desk| desk.indexed.map(|at| (at, Carrier::<false>::sample(at)));
+                    let entry =
+                        |desk: &Desk| desk.indexed.map(|at| AsStored((at, Carrier::<false>::sample(at))));
                     for kind in $kinds {
                         app.serve(kind, Kind::default().index("items", entry))?;
                     }

@@ -20,7 +20,7 @@ pub(crate) struct Selection {
     pub(super) passed: [Option<Bytes>; 2],
 }
 
-/// A value, and the stored key. `1.5` and `1.50` have one value.
+/// A value, and the stored key. A variant and its alias have one value.
 pub(super) type Position = (Bytes, Bytes);
 
 /// A [`Selection`] in terms of values.
@@ -38,6 +38,10 @@ impl Selection {
         Self { prefixes: vec![span], ..Self::default() }
     }
 
+    pub(crate) fn in_stored_order(self) -> Self {
+        Self { is_as_stored: true, ..self }
+    }
+
     /// Leaves the rows that follow this one in the current direction.
     pub(crate) fn pass(&mut self, row: Bytes) {
         self.passed[usize::from(self.is_reverse)] = Some(row);
@@ -50,8 +54,17 @@ impl Selection {
 
     /// Its rows, if keys compare as their bytes do.
     pub(crate) fn as_stored(&self) -> Span {
+        let mut keys = self.stored_bounds();
+        for span in &self.prefixes {
+            narrow(&mut keys, span);
+        }
+        keys
+    }
+
+    /// Like [`as_stored`](Self::as_stored), without its prefixes.
+    pub(super) fn stored_bounds(&self) -> Span {
         let mut keys = ordered::all();
-        for span in self.ranges.iter().chain(&self.prefixes) {
+        for span in &self.ranges {
             narrow(&mut keys, span);
         }
         let [low, high] = &self.passed;
@@ -73,12 +86,25 @@ impl Selection {
         ]
     }
 
-    pub(super) fn wanted(&self, mut value_of: impl FnMut(&Bytes) -> Bytes) -> Wanted {
+    pub(super) fn wanted(
+        &self,
+        mut value_of: impl FnMut(&Bytes) -> Result<Bytes, String>,
+    ) -> Result<Wanted, String> {
+        let mut values = ordered::all();
         let [from, until] = self.bounds();
-        let from = from.iter().map(&mut value_of).max().unwrap_or_default();
-        let until = until.iter().map(&mut value_of).min().unwrap_or(ordered::all().until);
-        let passed = self.passed.clone().map(|key| key.map(|key| (value_of(&key), key)));
-        Wanted { values: Span::new(from, until), passed }
+        for key in &from {
+            values.from = values.from.max(value_of(key)?);
+        }
+        for key in &until {
+            values.until = values.until.min(value_of(key)?);
+        }
+        let mut passed = [None, None];
+        for (position, key) in passed.iter_mut().zip(&self.passed) {
+            if let Some(key) = key {
+                *position = Some((value_of(key)?, key.clone()));
+            }
+        }
+        Ok(Wanted { values, passed })
     }
 }
 
