@@ -102,6 +102,13 @@ def test_equal_values_are_one_key() -> None:
     assert (prices[Decimal("1.5")], prices[Decimal(0)], times[NOON.astimezone(EAST)]) == (1, 2, 3)
 
 
+def test_the_two_zeros_of_a_float_are_one_key() -> None:
+    levels = Map[tuple[float, int], str]()
+    levels[-0.0, 5], levels[0.0, 3], levels[0, 5] = "old", "low", "new"
+    assert (len(levels), levels[-0.0, 3]) == (2, "low")
+    assert [level for _, level in levels.items((0.0, 0))] == ["low", "new"]
+
+
 def test_a_model_is_indexed_by_the_names_of_its_fields(shop: Node) -> None:
     class Offer(BaseModel):
         price: Decimal = Field(default=Decimal(0), alias="unitPrice")
@@ -117,13 +124,25 @@ def test_a_model_is_indexed_by_the_names_of_its_fields(shop: Node) -> None:
     assert [ends for ends, _ in offers.index("ends", datetime, timeout=PATIENCE)] == INSTANTS
 
 
-@pytest.mark.parametrize("of", [timedelta, tuple[str, timedelta], Decimal | int, Money, RootModel[datetime]])
+@pytest.mark.parametrize(
+    "of",
+    [
+        timedelta,
+        tuple[str, timedelta],
+        Decimal | int,
+        Money,
+        RootModel[datetime],
+        int | float,
+        tuple[str, bool | int],
+        frozenset[int],
+    ],
+)
 def test_a_map_whose_keys_would_not_sort_is_rejected(shop: Node, of: Any) -> None:
     with pytest.raises(TypeError, match=r"Shelf\.map: .* sort"):
         shop.serve_durable("unsorted", make_dataclass("Shelf", [("map", Map[of, int])]))
 
 
-@pytest.mark.parametrize("of", [timedelta, list[Decimal], tuple[str, datetime], Decimal | int, Money])
+@pytest.mark.parametrize("of", [timedelta, list[Decimal], tuple[str, datetime], Decimal | int, Money, int | float])
 def test_an_index_that_would_not_sort_is_rejected(shop: Node, of: Any) -> None:
     with pytest.raises(TypeError, match=r"Shelf\.value: .* sort"):
         shop.serve_durable("unsorted", make_dataclass("Shelf", [("value", of)]), indexes={"value": "value"})

@@ -255,11 +255,14 @@ class Map(Collection, Generic[K, V]):
         return read
 
     def _check_keys(self, wanted: str) -> None:
-        """Raises `TypeError` if the last stored key is from another type. The first one may be `None`."""
+        """Raises `TypeError` if the first or the last stored key is from another type."""
         if not self._are_keys_checked:
             last = {**bounds(None, None, None, True, Any), "after": None, "limit": 1}
             for key, _ in self._execute({"page": last}):
                 _ordering.check_stored(_values.load(key), self._types()[0], _values.load(wanted))
+            # Integers sort before floats, so only this end shows one among the keys of a `float`.
+            for key, _ in self._execute({"page": {**last, "is_reversed": False}}):
+                _ordering.check_stored(_values.load(key), self._types()[0])
             self._are_keys_checked = True
 
     def _unknown(self, key: str, value: object) -> Unknown | None:

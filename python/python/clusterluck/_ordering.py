@@ -13,20 +13,18 @@ Form = Literal["plain", "float", "decimal", "datetime"]
 
 
 def check_key(of: Any, at: str) -> None:
-    """Raises `TypeError` unless a map can sort keys of that type."""
-    for members in _unions(of):
-        if timedelta in members:
-            raise TypeError(f"{at}: a timedelta does not sort as a key: use a number of seconds")
-        if Decimal in members and len(members) > 1:
-            raise TypeError(f"{at}: a union of Decimal with other types does not sort as a key: use one type")
-        for member in members:
-            if _is_record(_types.origin(member)) and _has_sorted_form(member):
-                raise TypeError(f"{at}: a Decimal or a datetime in a {member.__name__} does not sort: use it directly")
+    """Raises `TypeError` unless a map can sort keys of that type, and has one row for equal keys."""
+    _check_order(of, at)
+    if any(_types.origin(member) in (set, frozenset) for members in _unions(of) for member in members):
+        raise TypeError(
+            f"{at}: a set does not sort as a key, and equal sets may be two keys: use a sorted tuple; "
+            "a stored map's rows can be read with keys of the type `tuple[T, ...]`, and moved to a new map"
+        )
 
 
 def index_form(of: Any, at: str) -> Form:
     """How an index converts a field of that type. Raises `TypeError` if it would not sort."""
-    check_key(of, at)
+    _check_order(of, at)
     members = next(_unions(of))
     forms: dict[Form, type] = {"float": float, "decimal": Decimal, "datetime": datetime}
     for form, kind in forms.items():
@@ -125,6 +123,22 @@ def is_same(one: Any, other: Any) -> bool:
 def elements_of(key: Any) -> list[Any]:
     """The elements of a stored key."""
     return key if isinstance(key, list) else [key]
+
+
+def _check_order(of: Any, at: str) -> None:
+    for members in _unions(of):
+        if sum(number in members for number in (bool, int, float)) > 1:
+            raise TypeError(
+                f"{at}: a union of int, float or bool does not sort as a key, and 1 and 1.0 would be two keys: "
+                "use one type; to keep the rows of a stored map, write `Any` in place of the union"
+            )
+        if timedelta in members:
+            raise TypeError(f"{at}: a timedelta does not sort as a key: use a number of seconds")
+        if Decimal in members and len(members) > 1:
+            raise TypeError(f"{at}: a union of Decimal with other types does not sort as a key: use one type")
+        for member in members:
+            if _is_record(_types.origin(member)) and _has_sorted_form(member):
+                raise TypeError(f"{at}: a Decimal or a datetime in a {member.__name__} does not sort: use it directly")
 
 
 def _are_alike(these: list[Any], those: list[Any]) -> bool:
