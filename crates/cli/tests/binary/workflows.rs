@@ -121,7 +121,7 @@ async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
 
 async fn a_rejected_signal_is_reported_until_it_is_discarded(node: &Node<'_>, shop: &Cluster) {
     let late = async |wf: Workflow, (): ()| {
-        let payroll = wf.get(clusterluck::workflow::names::Flow::<(), ()>::named("payrolls")).key("may");
+        let payroll = wf.get(Flow::<(), ()>::named("payrolls")).key("may");
         wf.send_to(&payroll, Signal::named("bonus"), &4_711).await
     };
     declare(shop, "bonuses", Kind::new(late));
