@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use clusterluck::durable::__private::InTurn;
 use clusterluck::durable::{Caller, DurableCx, Kind, Retry, Schedule, Value};
 use clusterluck::genserver::{
     Callers, Cx, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes,
@@ -113,6 +114,8 @@ struct Done {
     reply: String,
     /// `None` if it is unchanged.
     state: Option<Stored>,
+    /// The handler has changed nothing in it.
+    has_only_defaults: bool,
     effects: Vec<Effect>,
     is_deleted: bool,
 }
@@ -155,6 +158,7 @@ impl Hosted {
         let mut work = Work::new("turn", 0, home.kind.to_string(), Some(input));
         let (rows, requests) = mpsc::channel(1);
         (work.key, work.callers, work.rows) = (cx.key().to_owned(), Callers::current(), Some(rows));
+        work.turn = InTurn::current();
         let answer = tokio::select! {
             biased;
             answer = home.queue.ask(work, home.turn_timeout) => answer,
@@ -164,12 +168,16 @@ impl Hosted {
             JsonFailure::Failed { reason } | JsonFailure::Reply { reason } => reason,
             failure => failure.to_string(),
         })?;
-        let Done { reply, state, effects, is_deleted } = match serde_json::from_str(&done)? {
+        let Done { reply, state, has_only_defaults, effects, is_deleted } = match serde_json::from_str(&done)?
+        {
             Ended::Done(done) => done,
             Ended::Raised(raised) => return Err(raised.into()),
         };
         if let Some(state) = state.or(stored) {
             self.put(state, slots)?;
+        }
+        if has_only_defaults {
+            cx.store_only_defaults();
         }
         effects.into_iter().try_for_each(|effect| effect.apply(&home.caller, cx))?;
         Ok((reply, if is_deleted { Outcome::Stop } else { Outcome::Continue }))
@@ -199,10 +207,10 @@ impl Effect {
             Self::Send(kind, key, message) => {
                 cx.send(&caller.kind::<Hosted>(&kind).key(key), request(message))
             }
-            Self::Register(name, key, Some(value), classes) => {
-                cx.set_register_with(&name, &key, &value.parse::<Json>()?, classes);
+            Self::Register(name, key, value, classes) => {
+                let value = value.as_deref().map(str::parse::<Json>).transpose()?;
+                cx.write_register(&name, &key, value.as_ref(), classes);
             }
-            Self::Register(name, key, None, _) => cx.remove_register(&name, &key),
             Self::Publish(group, message) => cx.publish(&group, request(message)),
             Self::Emit(stream, event) => cx.emit(&stream, &event.parse::<Value>()?),
         }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use clusterluck::durable::__private::InTurn;
 use clusterluck::genserver::trace;
 use clusterluck::genserver::{
     Callers, Cx, Exit, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes,
@@ -45,6 +46,8 @@ pub(crate) struct Work {
     trace: Trace,
     /// The servers that wait for a turn, its own included.
     pub(crate) callers: Callers,
+    /// Set for a durable handler.
+    pub(crate) turn: Option<InTurn>,
     /// The way to a turn's collections.
     pub(crate) rows: Option<mpsc::Sender<rows::Request>>,
     /// Notified when a thread begins work that has a time limit.
@@ -54,7 +57,7 @@ pub(crate) struct Work {
 /// The context variable of `_context.py`.
 static CURRENT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 
-/// Prepares [`trace_here`] and [`callers_here`].
+/// Prepares [`trace_here`], [`callers_here`] and [`turn_here`].
 pub(crate) fn import_context(py: Python<'_>) -> PyResult<()> {
     CURRENT.import(py, "clusterluck._context", "work").map(drop)
 }
@@ -68,6 +71,11 @@ pub(crate) fn trace_here() -> Trace {
 pub(crate) fn callers_here() -> Callers {
     // A task may outlive the handler that has started it.
     read_current(|work| work.is_awaited().then(|| work.callers.clone())).flatten().unwrap_or_default()
+}
+
+/// The durable turn that waits for the requests that this thread or task of Python makes.
+pub(crate) fn turn_here() -> Option<InTurn> {
+    read_current(|work| work.turn.filter(|_| work.is_awaited())).flatten()
 }
 
 /// Reads the work of the running handler. Only a thread that holds the interpreter's lock may call it.
@@ -132,6 +140,7 @@ impl Work {
             asker,
             trace: trace::capture(),
             callers: Callers::default(),
+            turn: None,
             rows: None,
             begins: None,
         }

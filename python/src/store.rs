@@ -20,7 +20,7 @@ use crate::changes;
 use crate::errors::Error;
 use crate::peer::{Peer, UnderWay, seconds};
 use crate::rows::Bounds;
-use crate::serving::callers_here;
+use crate::serving::{callers_here, turn_here};
 use crate::transactions::{self, Described};
 use crate::workflows;
 
@@ -307,7 +307,11 @@ impl Job {
         peer: &Py<Peer>,
         work: impl Future<Output = Outcome> + Send + 'static,
     ) -> Self {
-        Self { peer: peer.clone_ref(py), work: Mutex::new(Some(Box::pin(work))) }
+        let mut work: Work = Box::pin(work);
+        if let Some(turn) = turn_here() {
+            work = Box::pin(turn.run(work));
+        }
+        Self { peer: peer.clone_ref(py), work: Mutex::new(Some(work)) }
     }
 
     fn take(&self) -> PyResult<Work> {

@@ -2,9 +2,11 @@
 
 import asyncio
 import contextlib
+import contextvars
 import itertools
 import json
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, make_dataclass, replace
@@ -232,6 +234,22 @@ def test_a_write_without_a_type_has_the_one_that_its_process_has_declared(node_o
         assert getattr(next(changes), "value", None) == {"count": 3, "colour": "red"}
 
 
+def test_a_write_of_a_class_needs_the_type_of_its_registers(node_of: NodeOf, tmp_path: Path) -> None:
+    @dataclass
+    class Shop:
+        def restock(self, turn: Turn) -> None:
+            turn.set_register("typeless", "a", Item(3))
+
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
+        shops, untyped = node.serve_durable("shops", Shop), node.registers("typeless")
+        untyped.set("a", {"count": 1, "colour": "red"}, timeout=PATIENCE)
+        with pytest.raises(Error, match="of=Plan"):
+            shops["a"].call("restock", timeout=PATIENCE)
+        with pytest.raises(TypeError, match="need a type"):
+            untyped.set("a", Item(2))
+        assert untyped.get("a").value == {"count": 1, "colour": "red"}
+
+
 @pytest.mark.parametrize("idempotency_key", [None, "once"])
 @pytest.mark.parametrize("way", ["set", "part"])
 def test_a_write_that_loses_every_race_keeps_the_latest_field(
@@ -264,7 +282,10 @@ def test_a_handler_keeps_a_field_that_is_stored_before_its_write_arrives(node_of
     class Shop:
         def restock(self, turn: Turn) -> None:
             turn.set_register("overtaken", "a", Item(2), of=Item)
-            stock.set("a", NewItem(1, "red"))
+            # The handler itself may only read.
+            writer = threading.Thread(target=contextvars.Context().run, args=(stock.set, "a", NewItem(1, "red")))
+            writer.start()
+            writer.join()
 
     with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
         shops, stock = node.serve_durable("shops", Shop), node.registers("overtaken", NewItem)

@@ -2,9 +2,10 @@
 
 import asyncio
 import threading
+import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -143,6 +144,36 @@ def test_handlers_that_hang_in_all_threads_fail_no_other_turn(node: Node, hang: 
     # It waits for a thread for longer than its time limit.
     assert brief["ada"].call("deposit", 1, timeout=PATIENCE) == 1
     assert not any(turn.has_ended for turn in hang.turns)
+
+
+def test_a_request_that_a_handler_makes_changes_nothing(node: Node) -> None:
+    @dataclass
+    class Badge:
+        token: str = field(default_factory=lambda: uuid.uuid4().hex)
+
+        def show(self) -> str:
+            return self.token
+
+    accounts, badges = node.serve_durable("accounts", Account), node.serve_durable("badges", Badge)
+    flags = node.registers("flags", int)
+    changes: list[Callable[[], object]] = [
+        lambda: accounts["bob"].call("deposit", 1),
+        lambda: accounts["bob"].cast("deposit", 1),
+        lambda: accounts.delete("bob"),
+        lambda: node.atomically([accounts.part("bob").call("deposit", 1)]),
+        lambda: flags.set("a", 1),
+    ]
+
+    def attempt(account: Account, turn: Turn) -> str:
+        for change in changes:
+            with pytest.raises(CallFailed, match=r"turn\.send"):
+                change()
+        # A read may store a random default.
+        return str(badges["ada"].call("show", timeout=PATIENCE))
+
+    accounts["bob"].call("deposit", 5, timeout=PATIENCE)
+    assert script(accounts, "ada", attempt) == badges["ada"].call("show")
+    assert (read(accounts, "bob").cents, flags.get("a").value) == (5, None)
 
 
 def test_a_call_that_would_wait_for_itself_fails_at_once(node: Node) -> None:

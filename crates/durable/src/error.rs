@@ -30,7 +30,8 @@ pub enum Error {
     /// Too many requests wait for the key or its shard, or the turn sends a message or event for which there is no room. Nothing changed.
     #[error("not executed: the key, its shard, or a key that it sends to is overloaded")]
     Overloaded,
-    /// The key or the message is malformed, or the server has no route for the message, or its types do not fit. Nothing changed.
+    /// The key or the message is malformed, or the server has no route for the message, or its types do not fit.
+    /// Or a durable handler awaits a request that would change something. Nothing changed.
     #[error("not executed: {reason}")]
     Invalid {
         /// The reason.
@@ -163,6 +164,17 @@ impl Error {
 
     pub(crate) fn read_only() -> Self {
         Self::invalid("the store was restored for reading only, until `clusterluck durable writable`")
+    }
+
+    /// A handler awaits a request that would change `target`.
+    pub(crate) fn awaited_change(target: impl fmt::Display) -> Self {
+        Self::Invalid {
+            reason: format!(
+                "a durable handler awaits this request, which would change `{target}` even if the handler's turn is rolled back: \
+                 write `cx.send(&key, message)`, `REGISTER.set(cx, …)`, `run.start_from(cx, …)` or `run.send_from(cx, …)` \
+                 (in Python, `turn.send` or `turn.set_register`), or change both keys in one transaction, outside the handler"
+            ),
+        }
     }
 
     pub(crate) fn invalid(reason: impl fmt::Display) -> Self {

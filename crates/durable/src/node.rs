@@ -1,11 +1,10 @@
 //! What the leaders on one node share: the kinds and streams, the counters, and the queue of messages to groups.
 
-use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use genserver::{System, Tagged, Wire};
+use genserver::{System, Tagged};
 use groups::Groups;
 use keyed::Key;
 use netkernel::Net;
@@ -41,8 +40,6 @@ pub(crate) struct Node {
     registers: Arc<dyn AnyKind>,
     /// The types of the declared registers' values, by the registers' name.
     register_types: std::sync::Mutex<BTreeMap<&'static str, ValueType>>,
-    /// The types to which this node's handlers have set registers since it has started.
-    writer_types: std::sync::Mutex<BTreeMap<TypeId, ValueType>>,
     groups: Groups,
     /// Its task starts with the first publication. When it is full, publications are dropped and counted.
     publications: OnceLock<mpsc::Sender<Publication>>,
@@ -66,7 +63,6 @@ impl Node {
             streams: watch::Sender::new(Streams::new()),
             registers: Arc::new(Kind::new(|_| Register::default())),
             register_types: std::sync::Mutex::default(),
-            writer_types: std::sync::Mutex::default(),
             groups,
             publications: OnceLock::new(),
         }
@@ -145,15 +141,9 @@ impl Node {
         locked(&self.register_types).get(name).copied()
     }
 
-    pub(crate) fn add_writer_type<T: Wire>(&self) {
-        locked(&self.writer_types).entry(TypeId::of::<T>()).or_insert_with(ValueType::of::<T>);
-    }
-
-    /// The type with this [`build`](ValueType::build), if it is declared or a handler has used it.
+    /// The declared type with this [`build`](ValueType::build).
     pub(crate) fn writer_type(&self, build: u64) -> Option<ValueType> {
-        let is_it = |of: &ValueType| of.build() == build;
-        let declared = locked(&self.register_types).values().copied().find(is_it);
-        declared.or_else(|| locked(&self.writer_types).values().copied().find(is_it))
+        locked(&self.register_types).values().copied().find(|of| of.build() == build)
     }
 
     /// Compares the type that a sender has declared for a key, if any, with this node's.

@@ -121,7 +121,7 @@ class Caller(Base):
     @overload
     def registers(self, name: str, of: Any = Any) -> Registers[Any]: ...
     def registers(self, name: str, of: Any = Any) -> Registers[Any]:
-        """The registers of that name in the durable store, with values of the type `of`. They need no declaration."""
+        """The registers of that name in the durable store, with values of the type `of`, which classes need."""
         return Registers(self, name, of)
 
     @overload

@@ -103,6 +103,7 @@ class Turn:
 
         `of` is the type of their values. With it the register keeps the fields that the type lacks.
         The default is the type that this process has given to `registers`, if exactly one fits the value.
+        Without a type, a value that has a dataclass or a model is a `TypeError`.
         """
         write = Write((registers, key), value, of, None)
         self._add("register", [registers, key, write.text, write.classes])
@@ -225,13 +226,14 @@ class HostedKind:
         slots, text = loaded.slots(), loaded.text()
         loaded.check(text)
         rows.check_reads()
-        is_unchanged = (text, slots) == before and not rows.has_changed
+        is_read = is_unchanged = (text, slots) == before and not rows.has_changed
         if is_unchanged and (stored is None or stored[1] != text):
             # A generated default, such as a random token, has to be stored: the next turn would get another.
             is_unchanged = not self._may_vary(text, turn.key, stored, rows)
         return {
             "reply": _values.dump(reply),
             "state": None if is_unchanged else loaded.to_store(text, slots),
+            "has_only_defaults": is_read,
             "effects": turn._effects,
             "is_deleted": turn._is_deleted,
         }

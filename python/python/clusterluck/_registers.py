@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from clusterluck import _classes, _outline, _values
+from clusterluck._quoting import shorten
 from clusterluck._unknown import Unknown
 
 T = TypeVar("T")
@@ -91,10 +92,7 @@ class Write:
             if read.version != version:
                 self.classes = _outline.describe(read.of, read.version, read.unknown.names())
             return
-        if of is Any:
-            of = _known_type(to[0], value, read)
-        if of is not Any:
-            self.classes = _outline.describe(of)
+        self.classes = _outline.describe(_known_type(to[0], value, read) if of is Any else of)
 
 
 def _known_type(name: str, value: object, read: _Read | None) -> Any:
@@ -102,7 +100,12 @@ def _known_type(name: str, value: object, read: _Read | None) -> Any:
     if read is not None and read.unknown and _fits(value, read.of):
         return read.of
     types = [of for of in _declared.get(name, ()) if _fits(value, of)]
-    return types[0] if len(types) == 1 else Any
+    if len(types) != 1:
+        raise TypeError(
+            f"the registers {shorten(repr(name))} need a type, or this write would erase the fields that its classes "
+            "lack: write `registers(name, Plan)`, or in a handler `turn.set_register(name, key, value, of=Plan)`"
+        )
+    return types[0]
 
 
 def _fits(value: object, of: Any) -> bool:

@@ -158,7 +158,7 @@ impl App {
         self
     }
 
-    /// Declares registers, so that a caller whose constant has another type is rejected.
+    /// Declares registers, so that handlers can write them. A caller whose constant has another type is rejected.
     pub fn register<T: Wire>(mut self, register: Register<T>) -> Self {
         self.declarations.add(
             ("register", register.name()),

@@ -25,6 +25,8 @@ pub(super) type Decode<R> = fn(&System, &Bytes, &Signature) -> Result<R, Error>;
 /// It is retried through lost connections and changes of leader until its deadline, and takes effect at most once. It is
 /// not retried after three leaders went down during it, because its handler may be the cause.
 ///
+/// In a durable handler it may only read: one that would change anything fails as [`Error::Invalid`]. Use [`send`](crate::DurableCx::send) there.
+///
 /// # Cancel safety
 ///
 /// If the future is dropped, the message may still take effect, once.

@@ -16,6 +16,7 @@ use values::stored::{Place, decode, defaults, forms, untyped_fields};
 use super::watch::Watch;
 use crate::client::Client;
 use crate::client::address::{Durable, DurableAddr};
+use crate::client::barrier::outside_turn;
 use crate::client::call::DurableCall;
 use crate::client::scan::Scan;
 use crate::error::Error;
@@ -116,7 +117,8 @@ impl<T: Wire> Registers<T> {
             let register = read_untyped(&to, deadline).await?;
             let (read, settling) = Read::settled(&client.system, register)?;
             let Some(put) = settling else { return Ok(read) };
-            match prepare(&to, put).timeout(left(deadline)).await {
+            // A handler may store a default too, because that is a part of the read.
+            match outside_turn(prepare(&to, put).timeout(left(deadline)).into_future()).await {
                 Ok(Ok(version)) => return Ok(Read { version, ..read }),
                 Ok(Err(_)) => {}
                 Err(error) if error == Error::read_only() => return Ok(read),

@@ -94,6 +94,7 @@ impl Owned {
         self.ids = planned.ids;
         for mut core in self.handles.iter().map(Handle::core) {
             (core.stored, core.is_dirty) = (Some(core.header).filter(|header| header.id() > 0), false);
+            core.has_settled_rows = false;
             core.changes.clear();
         }
     }
@@ -107,6 +108,10 @@ impl Drop for Owned {
 
 pub(crate) fn is_dirty(handles: &[Handle]) -> bool {
     handles.iter().any(|handle| handle.core().is_dirty)
+}
+
+pub(crate) fn has_settled_rows(handles: &[Handle]) -> bool {
+    handles.iter().any(|handle| handle.core().has_settled_rows)
 }
 
 /// The keys and values that they have not stored yet.

@@ -70,6 +70,10 @@ impl ValueType {
         (self.of_body)(body)
     }
 
+    pub(crate) fn is<T: 'static>(self) -> bool {
+        self.build() == build_of_type::<T>()
+    }
+
     pub(crate) fn build(self) -> u64 {
         (self.build)()
     }

@@ -67,6 +67,8 @@ pub(crate) struct Job {
     pub(crate) callers: Callers,
     /// Of a call with an idempotency key.
     pub(crate) in_slot: Option<SlotCall>,
+    /// A durable handler awaits it.
+    pub(crate) is_read: bool,
     pub(crate) responder: Responder,
     pub(crate) trace: Trace,
 }
@@ -307,12 +309,13 @@ impl Mailboxes {
 impl Job {
     /// The trailer of a call has its callers.
     pub(crate) fn new(call: Call, trailer: &[u8], responder: Responder) -> Self {
-        let wire::Trailer { callers, in_slot, mut signatures } = wire::Trailer::parse(trailer);
+        let wire::Trailer { callers, in_slot, mut signatures, is_read } = wire::Trailer::parse(trailer);
         Self {
             call,
             in_slot,
             signatures: signatures.pop().unwrap_or_default(),
             callers,
+            is_read,
             responder,
             trace: Trace::current(),
         }

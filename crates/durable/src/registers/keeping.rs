@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use genserver::Cx;
-use values::cbor::outline::Outline;
+use genserver::{Cx, System};
+use values::cbor::outline::{Outline, Part, Reading};
 use values::cbor::{self, Form};
 use values::stored::unknown::Unknown;
 use values::stored::unknown::classes::Classes;
-use values::stored::{Place, Tree, decode, untyped_fields};
+use values::stored::{Place, Tree, decode, encode_as, untyped_fields};
 
 use super::merging;
 use crate::effects::Effects;
@@ -48,16 +48,10 @@ pub(super) async fn with_unknown_fields(
     };
     let can_ask = handler.is_none();
     let Some(old) = &old else { return Ok(put) };
-    // It is nested too deeply to be read without its type.
-    let Ok(tree) = decode::<Tree>(old) else {
-        if can_ask {
-            return Err(Obstacle::NeedsWriter);
-        }
-        let field = cbor::field_beyond(&outline, old).map_err(|error| Obstacle::Doubt(error.to_string()))?;
-        return field.map_or(Ok(put), |name| Err(Obstacle::Doubt(cannot_keep(name))));
-    };
-    let dropped = dropped_untyped_fields(&tree, &put, &outline);
-    if !dropped.is_empty() {
+    // It may be nested too deeply to be read without its type.
+    let tree = decode::<Tree>(old).ok();
+    let dropped = tree.as_ref().map_or_else(Vec::new, |tree| dropped_untyped_fields(tree, &put, &outline));
+    if tree.is_none() || !dropped.is_empty() {
         let (writer, sender) = handler.ok_or(Obstacle::NeedsWriter)?;
         let node = Effects::of(cx).leader.upgrade().map(|leader| Arc::clone(&leader.node));
         let node = node.ok_or_else(|| Obstacle::Doubt("the leader has stepped down".to_owned()))?;
@@ -65,15 +59,18 @@ pub(super) async fn with_unknown_fields(
             return Ok(with_value(put, merged.map_err(Obstacle::Doubt)?));
         }
     }
-    if !dropped.is_empty()
-        && let Some(declared) = declared_type(cx)
-    {
-        let merged = declared.merge(cx.system(), register, &put).map_err(Obstacle::Doubt)?;
-        // Another type may have removed a field on purpose only if this node's type would be without it too.
-        let own = merged.or_else(|| declared.rewrite(cx.system(), put.named()?));
-        let own = fields_of(own.as_deref(), &outline);
-        if let Some(path) = dropped.iter().find(|path| own.as_ref().is_none_or(|own| own.contains_key(*path)))
-        {
+    // From here on, a write that has dropped a field is that of a build that no longer runs.
+    let Some(tree) = tree else {
+        let field = cbor::field_beyond(&outline, old).map_err(|error| Obstacle::Doubt(error.to_string()))?;
+        return Err(Obstacle::Doubt(field.map_or_else(|| TOO_DEEP.to_owned(), cannot_keep)));
+    };
+    let declared = declared_type(cx);
+    for path in &dropped {
+        let is_removed = match declared {
+            Some(of) => has_no_place(path, (cx.system(), of), (register, &tree), (&put, &outline))?,
+            None => false,
+        };
+        if !is_removed {
             return Err(Obstacle::Doubt(format!(
                 "another build has stored the field `{}`, which this write may erase: use a build that has the field, or a plain `set`",
                 path.trim_start_matches('.')
@@ -122,7 +119,54 @@ fn with_value(mut put: Put, merged: Option<Bytes>) -> Put {
 
 fn declared_type(cx: &mut Cx<Register>) -> Option<ValueType> {
     let effects = Effects::of(cx);
-    effects.leader.upgrade()?.node.register_type(effects.key.kind().strip_prefix(KIND_PREFIX)?)
+    effects.register_type(effects.key.kind().strip_prefix(KIND_PREFIX)?)
+}
+
+/// Whether the declared type has no place for a stored field in the new value, as after a change of variant. Only then has
+/// another type certainly removed it on purpose.
+fn has_no_place(
+    path: &str,
+    (system, declared): (&System, ValueType),
+    (register, old): (&Register, &Tree),
+    (put, outline): (&Put, &Outline),
+) -> Result<bool, Obstacle> {
+    let Some((named, mut new)) = put.named().and_then(|named| Some((named, decode::<Tree>(named).ok()?)))
+    else {
+        return Ok(false);
+    };
+    let has_field = |value: Option<Bytes>| Some(fields_of(value.as_deref(), outline)?.contains_key(path));
+    let merged = declared.merge(system, register, put).map_err(Obstacle::Doubt)?;
+    if has_field(merged.or_else(|| declared.rewrite(system, named))) != Some(false) {
+        return Ok(false);
+    }
+    // A field with `skip_serializing_if` shows only when it has a value.
+    copy_field(path, (old, &mut new), outline.whole(), "");
+    let with_field = encode_as(&new, Form::of(named)).map_err(Obstacle::Doubt)?;
+    Ok(has_field(declared.rewrite(system, &with_field)) != Some(true))
+}
+
+/// Copies the field that [`untyped_fields`] calls `path`, wherever the new value still has its parent.
+fn copy_field(path: &str, (old, new): (&Tree, &mut Tree), part: Option<Part<'_>>, parent: &str) {
+    let Some(part) = part else { return };
+    let untyped = Some(part).filter(|part| part.reading() == Reading::Untyped);
+    match (old, new) {
+        (Tree::List(old), Tree::List(new)) => {
+            for (at, items) in old.iter().zip(new).enumerate() {
+                copy_field(path, items, untyped.or_else(|| part.element(at)), parent);
+            }
+        }
+        (Tree::Map(old), Tree::Map(new)) => {
+            for (key, value) in old {
+                let name = key.name();
+                if let Some((_, kept)) = new.iter_mut().find(|(other, _)| other == key) {
+                    copy_field(path, (value, kept), untyped.or_else(|| part.entry(&name)), &name);
+                } else if untyped.is_some() && format!("{parent:.64}.{name}") == path {
+                    new.push((key.clone(), value.clone()));
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 fn dropped_untyped_fields(old: &Tree, put: &Put, outline: &Outline) -> Vec<String> {
@@ -137,3 +181,5 @@ fn dropped_untyped_fields(old: &Tree, put: &Put, outline: &Outline) -> Vec<Strin
 fn fields_of(named: Option<&[u8]>, outline: &Outline) -> Option<BTreeMap<String, bool>> {
     Some(untyped_fields(&decode(named?).ok()?, outline.whole()))
 }
+
+const TOO_DEEP: &str = "the stored value is too deep to be compared with the write of another build: use the writer's build, or a plain `set`";

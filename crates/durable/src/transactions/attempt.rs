@@ -100,6 +100,7 @@ impl Transaction {
                 signatures: signatures.clone(),
                 callers,
                 in_slot: None,
+                is_read: self.is_read,
                 responder,
                 trace: trace::capture(),
             };
@@ -117,8 +118,13 @@ impl Transaction {
             }
         } else {
             // The home has checked the declared tags.
-            let trailer =
-                (&callers, Vec::<DeclaredTag>::new(), None::<SlotCall>, std::slice::from_ref(signatures));
+            let trailer = (
+                &callers,
+                Vec::<DeclaredTag>::new(),
+                None::<SlotCall>,
+                std::slice::from_ref(signatures),
+                self.is_read,
+            );
             let operation = |is_retry| (Operation::Call(call(is_retry)), &trailer);
             let router = &leader.node.client.router;
             match trace::capture().run(router.send_to(route, &operation, self.deadline.into_std())).await {

@@ -45,13 +45,15 @@ fn a_call_that_would_wait_for_itself_fails_at_once() {
         let (began, cycle) = (site.world.elapsed(), r#"Cycle { key: "notes/ada" }"#);
         let call = |key: &str, then| Call(key.into(), Do(then));
         assert_eq!(site.call("n1", "ada", [call("ada", vec![])]).await?, [cycle]);
-        site.call("n1", "ada", [call("bob", vec![call("eve", vec![call("ada", vec![])])])]).await?;
-        assert_eq!(site.lines("n1", "eve").await, [cycle]);
+        // Eve gets the cycle, and may not store it while Bob waits. He may not store that refusal either.
+        let lines =
+            site.call("n1", "ada", [call("bob", vec![call("eve", vec![call("ada", vec![])])])]).await?;
+        assert!(lines[1].contains("would change `notes/bob`"), "{lines:?}");
         assert!(site.world.elapsed() - began < SECOND);
         site.call("n1", "bob", [call("eve", vec![]), call("eve", vec![call("ada", vec![])])]).await?;
         assert_eq!(
             [site.lines("n1", "bob").await.len(), site.lines("n1", "eve").await.len()],
-            [0, 1],
+            [0, 0],
             "a chain is no cycle"
         );
         Ok(())

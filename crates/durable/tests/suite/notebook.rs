@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use durable::macros::Wire;
-use durable::names::{GetByName, Server};
+use durable::names::{GetByName, Register, Server};
 use durable::{Durable, DurableAddr, DurableCx, Error, Kind, Pending, Schedule, Settings, Status, Store};
 use genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes};
 use serde::{Deserialize, Serialize};
@@ -183,6 +183,7 @@ impl App {
     ) -> sim::Result<Self> {
         let (cluster, store) = node::open(builder, settings(Settings::default().shards(4))).await?;
         let kind = kind(Kind::new(|_| Notebook::default()).resource(store.system().node().to_string()));
+        Register::<u64>::named("numbers").declare(Self::service(&cluster));
         Server::named(KIND).declare(Self::service(&cluster), kind)?;
         Ok(Self { notes: store.kind(KIND), cluster, store })
     }

@@ -107,6 +107,7 @@ macro_rules! program {
 
             pub(super) fn build(kinds: &'static [&str]) -> Build {
                 Arc::new(move |app| {
+                    durable::names::Register::<Lines>::named("lines").declare(&app.member);
                     for kind in kinds {
                         app.serve(kind, Kind::<Account>::default())?;
                     }

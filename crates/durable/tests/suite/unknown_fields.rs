@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use durable::macros::{Wire, server};
+use durable::names::{GetByName, Register, Server};
 use durable::{DurableCx, Error, Kind, Map, Store};
 use genserver::{Cx, Wire};
 use rust_decimal::Decimal;
@@ -153,7 +154,7 @@ fn with_store<F: Future<Output = sim::Result> + Send + 'static>(test: fn(Store) 
 
 fn with_declared<T: Wire, F: Future<Output = sim::Result> + Send + 'static>(test: fn(Store) -> F) {
     let build: Build = Arc::new(|app| {
-        durable::names::Register::<T>::named("plans").declare(&app.member);
+        Register::<T>::named("plans").declare(&app.member);
         program::<Office>()(app)
     });
     on_build(1, build, move |site| async move { site.with(test).await });
@@ -178,7 +179,7 @@ fn names_the_field(error: &Error) -> bool {
 #[tier::slow]
 #[test]
 fn each_way_to_set_a_register_keeps_a_newer_field() {
-    with_store(|store| async move {
+    with_declared::<Old<u64>, _>(|store| async move {
         let version = set(&store, new(1_u64)).await?;
         set(&store, Old { value: 2_u64 }).if_version(version).await?;
         set(&store, Old { value: 3_u64 }).await?;
@@ -250,7 +251,7 @@ fn a_transaction_merges_the_flattened_values_of_undeclared_registers_once() {
 #[tier::slow]
 #[test]
 fn a_write_over_a_very_deep_value_erases_no_field() {
-    with_store(|store| async move {
+    with_declared::<Old<Branch>, _>(|store| async move {
         let office = store.kind::<Office>("offices").key("a");
         let plans = store.registers::<Old<Branch>>("plans");
         plans.set("b", Old { value: chain() }).await?;
@@ -269,22 +270,8 @@ fn a_write_over_a_very_deep_value_erases_no_field() {
 
 #[tier::slow]
 #[test]
-fn a_node_that_declares_another_type_merges_with_that_of_the_handler() {
-    let test = |store: Store| async move {
-        set(&store, new(1_u8)).await?;
-        store.kind::<Office>("offices").key("a").set_flat_plan(2).await?;
-        sleep(SECOND).await;
-        assert_eq!(get::<New<u8>>(&store).await, new(2));
-        Ok(())
-    };
-    with_declared::<New<u8>, _>(test);
-    with_declared::<Old<u8>, _>(test);
-}
-
-#[tier::slow]
-#[test]
 fn a_transaction_or_turn_with_no_room_for_names_erases_no_field() {
-    with_store(|store| async move {
+    with_declared::<Old<String>, _>(|store| async move {
         set(&store, new(large_text())).await?;
         let write = |key| store.registers("plans").set(key, Old { value: large_text() });
         store.atomically((write("b"), write("c"))).await??;
@@ -442,7 +429,7 @@ fn a_row_that_is_read_and_then_gets_another_text_inherits_nothing() {
 #[tier::slow]
 #[test]
 fn the_last_write_of_a_turn_with_many_outlines_erases_no_field() {
-    with_store(|store| async move {
+    with_declared::<Old<Branch>, _>(|store| async move {
         let office = store.kind::<Office>("offices").key("a");
         set(&store, new(tree(0))).await?;
         office.set_trees(12, 7).await?;
@@ -457,7 +444,7 @@ fn the_last_write_of_a_turn_with_many_outlines_erases_no_field() {
 #[tier::slow]
 #[test]
 fn the_last_write_of_a_turn_with_many_signatures_shows_its_fields_to_another_type() {
-    with_store(|store| async move {
+    with_declared::<Old<Branch>, _>(|store| async move {
         store.kind::<Office>("offices").key("a").set_trees(2_200, 0).await?;
         sleep(SECOND).await;
         assert_eq!(get::<New<Branch>>(&store).await.value, tree(0));
@@ -510,6 +497,60 @@ fn a_random_default_of_a_register_stays_once_it_is_read() {
         store.registers("plans").set("b", Old { value: 1_u8 }).await?;
         let (_, scanned) = plans.scan("b").next().await?.unwrap();
         assert_eq!(scanned, plans.get("b").await?);
+        Ok(())
+    });
+}
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+#[wire(tag = "shelf")]
+struct Shelf {
+    rows: Map<u8, Old<u8>>,
+}
+
+#[server]
+impl Shelf {
+    async fn fill(&mut self) {
+        self.rows.insert(0, Old { value: 7 }).await;
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Counted {
+    value: u8,
+    #[serde(default = "one")]
+    count: u8,
+}
+
+/// A default of zero is not stored.
+fn one() -> u8 {
+    1
+}
+
+#[derive(Default, Serialize, Deserialize, Wire)]
+#[wire(tag = "shelf")]
+struct NextShelf {
+    rows: Map<u8, Counted>,
+}
+
+#[server]
+impl NextShelf {
+    async fn first(&self) -> u8 {
+        self.rows.get(&0).await.unwrap().value
+    }
+
+    async fn first_of_a(&self, cx: &mut Cx<Self>) -> Result<u8, Error> {
+        cx.get(Server::<Self>::named("offices")).key("a").first().await
+    }
+}
+
+#[tier::slow]
+#[test]
+fn a_read_that_a_handler_awaits_may_store_the_default_of_a_new_field() {
+    on_build(1, program::<Shelf>(), async |site| {
+        site.with(async |store| store.kind::<Shelf>("offices").key("a").fill().await).await?;
+        site.switch_to(program::<NextShelf>()).await;
+        let read = site.with(async |store| store.kind::<NextShelf>("offices").key("b").first_of_a().await);
+        assert_eq!(read.await?, Ok(7));
         Ok(())
     });
 }

@@ -95,6 +95,7 @@ impl Desk {
 fn program() -> Build {
     Arc::new(|app| {
         EventStream::named("items").declare(&app.member, Stream::<Item>::new())?;
+        durable::names::Register::<Item>::named("items").declare(&app.member);
         Ok(app.serve("desks", Kind::<Desk>::default()).map(drop)?)
     })
 }
