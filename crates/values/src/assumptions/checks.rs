@@ -205,6 +205,15 @@ mod tests {
         assert_eq!(verify_all(&checks[2..]), Err(Changed { dependency: "c", change: "z" }));
     }
 
+    #[test]
+    fn json_has_the_text_that_older_journals_hash() {
+        let floats = serde_json::to_string(&(1e15, 1e16, 1e-7, -0.0, 0.1_f32, f64::NAN)).unwrap();
+        assert_eq!(floats, "[1000000000000000.0,1e+16,1e-7,-0.0,0.1,null]");
+        let long: serde_json::Value = serde_json::from_str(&u128::MAX.to_string()).unwrap();
+        assert_eq!(long.to_string(), "3.402823669209385e+38");
+        assert_eq!(serde_json::to_string("é/\"\\\n\u{1f}").unwrap(), r#""é/\"\\\n\u001f""#);
+    }
+
     #[derive(Serialize)]
     #[serde(untagged)]
     enum Either<T> {

@@ -9,10 +9,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use values::cbor::{self, Form};
 use values::json::exact::{self, Narrowing};
+use values::stored::Tree;
 
 use crate::format::error::Error;
 use crate::format::failure::Failure;
 use crate::format::outline::Outline;
+use crate::format::tree;
 
 /// An input, result or signal, with its field names. It is displayed as JSON.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,52 +194,19 @@ impl Payload {
         system.scope(|| self.decode())
     }
 
-    /// Like [`decode_in`](Self::decode_in), with whether the value has a `HashMap` or `HashSet`.
-    pub(crate) fn decode_noting_order<T: DeserializeOwned>(
-        &self,
-        system: &System,
-    ) -> Result<(T, bool), Error> {
-        let decoded = system.scope(|| cbor::decode_noting_hash_order(&self.0));
-        decoded.map_err(|error| Error::Unreadable { reason: error.to_string() })
-    }
-
     /// Whether `whole` is this value with further fields.
     pub(crate) fn is_part_of(&self, whole: &Self) -> bool {
-        use serde_json::Value::{Array, Object};
-        fn is_part(part: &serde_json::Value, whole: &serde_json::Value) -> bool {
-            match (part, whole) {
-                (Object(part), Object(whole)) => part
-                    .iter()
-                    .all(|(name, field)| whole.get(name).is_some_and(|whole| is_part(field, whole))),
-                (Array(part), Array(whole)) => {
-                    part.len() == whole.len()
-                        && part.iter().zip(whole).all(|(part, whole)| is_part(part, whole))
-                }
-                _ => part == whole,
-            }
-        }
-        matches!([self, whole].map(|payload| serde_json::from_str(&payload.to_string())), [Ok(part), Ok(whole)] if is_part(&part, &whole))
+        tree::is_part(&self.tree(), &whole.tree())
     }
 
-    /// Its integers of more than 63 bits, in order. A [`digest`](Self::digest) may round them, and cannot change because it is stored.
-    pub(crate) fn long_integers(&self) -> Vec<u128> {
-        let text = self.to_string();
-        let integers = text
-            .split(|letter: char| !letter.is_ascii_digit())
-            .filter_map(|digits| digits.parse::<u128>().ok());
-        let mut long = Vec::from_iter(integers.filter(|integer| i64::try_from(*integer).is_err()));
-        long.sort_unstable();
-        long
-    }
-
-    /// The same for equal values, whatever the order of their fields and map entries.
+    /// The same for equal values, whatever the order of their fields and map entries. It is stored, so it must not change.
     pub(crate) fn digest(&self) -> u64 {
-        let text = self.to_string();
-        let sorted = serde_json::from_str(&text).map(|mut json: serde_json::Value| {
-            json.sort_all_objects();
-            json.to_string()
-        });
-        xxhash_rust::xxh3::xxh3_64(sorted.unwrap_or(text).as_bytes())
+        tree::hash(&self.tree(), 0)
+    }
+
+    pub(super) fn tree(&self) -> Tree {
+        // Only a faulty caller stores bytes that are no value.
+        tree::normal(self.decode().unwrap_or_else(|_| Tree::Bytes(self.0.to_vec())))
     }
 }
 

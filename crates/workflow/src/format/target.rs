@@ -1,18 +1,24 @@
 //! The hashes by which a replay recognises what an operation acts on. They are stored, so none may change.
+//!
+//! Each hash walks a tree. In a journal without [`Policy::hashes_trees`], its leaves are the texts that `serde_json` prints.
 
 use std::any::type_name;
 use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
 
 use genserver::Tagged;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::Value as Json;
 use values::cbor::Form;
+use values::stored::Tree;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::format::error::Error;
 use crate::format::failure::shortened;
 use crate::format::outline::Outline;
 use crate::format::payload::Payload;
+use crate::format::policy::Policy;
+use crate::format::tree::{self, has_order};
 
 /// What an operation acts on: the keys of a call, or the input of a step or child.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,10 +64,11 @@ pub(crate) enum Mismatch {
 }
 
 impl Target {
-    /// Each key is `kind/key`. `as_json` reads a message that is a JSON text.
+    /// Each key is `kind/key`. `json_text` returns the text of a message that is JSON.
     pub(crate) fn calls<'a>(
+        policy: Policy,
         calls: impl IntoIterator<Item = (&'a str, &'a Tagged)>,
-        as_json: impl Fn(&Tagged) -> Option<Value>,
+        json_text: impl Fn(&Tagged) -> Option<String>,
     ) -> Self {
         let (mut parts, mut text, mut order, mut arguments) = (Parts::default(), String::new(), 0, 0_u64);
         let mut exact = 0_u64;
@@ -72,7 +79,8 @@ impl Target {
             let bytes = message.body.iter().map(|byte| xxh3_64_with_seed(&[*byte], seed));
             arguments = bytes.fold(arguments.wrapping_add(seed), u64::wrapping_add);
             // A JSON text may have a hash set in any order.
-            let digest = as_json(message).map_or_else(|| digest(message), |value| grouping(0, &value));
+            let json = json_text(message).and_then(|text| tree_of_json(policy, &text));
+            let digest = json.map_or_else(|| digest_of_message(policy, message), |json| grouping(0, &json));
             exact = exact.wrapping_add(xxh3_64_with_seed(&digest.to_le_bytes(), seed));
             if text.len() <= TEXT_BYTES_MAX {
                 text.extend([if text.is_empty() { "" } else { ", " }, &message.tag, " ", key]);
@@ -82,40 +90,60 @@ impl Target {
     }
 
     /// The run that is started or signalled, as `kind/key`, and its input or signal.
-    pub(crate) fn run<T: Serialize>(key: &str, value: &T) -> Self {
+    pub(crate) fn run<T: Serialize>(policy: Policy, key: &str, value: &T) -> Self {
         let mut parts = Parts::default();
         parts.add_key(key);
         // A value that cannot be encoded fails the operation.
-        let exact = Payload::unlimited(value, Form::Readable).ok().map(|value| value.digest() as u32);
+        let exact = Payload::unlimited(value, Form::Readable).ok().map(|value| digest(policy, &value) as u32);
         Self { exact, ..parts.into_target(key) }
     }
 
     /// `kind` is that of a child.
-    pub(crate) fn input<T: Serialize + ?Sized>(kind: Option<&str>, input: &T) -> Result<Self, Error> {
-        let (mut parts, text) = (Parts::default(), Payload::unlimited(input, Form::Readable)?.to_string());
-        let mut value = serde_json::from_str(&text).unwrap_or_else(|_| Value::String(text.clone()));
-        value.sort_all_objects();
-        let root = xxh3_64(kind.unwrap_or_default().as_bytes());
-        match &value {
-            // Only its type tells a tuple from a set.
-            Value::Array(fields) if type_name::<T>().trim_start_matches('&').starts_with('(') => {
-                (1..)
-                    .zip(fields)
-                    .for_each(|(position, field)| parts.add_leaves(root.wrapping_add(position), field));
-            }
-            _ => parts.add_leaves(root, &value),
-        }
-        Ok(Self {
-            exact: Some(xxh3_64(value.to_string().as_bytes()) as u32),
-            layout: Some((grouping(0, &value) as u32, positions(0, &value) as u32)),
-            ..parts.into_target(&kind.map(|kind| format!("{kind} {text}")).unwrap_or(text))
-        })
+    pub(crate) fn input<T: Serialize + ?Sized>(
+        policy: Policy,
+        kind: Option<&str>,
+        input: &T,
+    ) -> Result<Self, Error> {
+        // Only its type tells a tuple from a set.
+        let is_tuple = type_name::<T>().trim_start_matches('&').starts_with('(');
+        Ok(Self::of_input(policy, kind, &Payload::unlimited(input, Form::Readable)?, is_tuple))
     }
 
     /// Like [`input`](Self::input), for the input of a task that is stored in parts.
-    pub(crate) fn large_input(task: &str, input: &Payload) -> Result<Self, Error> {
-        let Outline(outline) = input.decode()?;
-        Ok(Self { is_outline: true, ..Self::input(Some(task), &outline)? })
+    pub(crate) fn large_input(policy: Policy, task: &str, input: &Payload) -> Result<Self, Error> {
+        let outline: Outline = input.decode()?;
+        let target = match policy.hashes_trees {
+            true => Self::input(policy, Some(task), &outline.0)?,
+            false => Self::input(policy, Some(task), &outline.to_json())?,
+        };
+        Ok(Self { is_outline: true, ..target })
+    }
+
+    fn of_input(policy: Policy, kind: Option<&str>, input: &Payload, is_tuple: bool) -> Self {
+        let (tree, exact, text) = if policy.hashes_trees {
+            let tree = input.tree();
+            let (exact, text) = (tree::hash(&tree, 0), beginning(&tree));
+            (tree, exact, text)
+        } else {
+            let text = input.to_string();
+            let json = sorted_json(&text).unwrap_or_else(|| Json::String(text.clone()));
+            (tree::printed(&json), xxh3_64(json.to_string().as_bytes()), text)
+        };
+        let mut parts = Parts::default();
+        let root = xxh3_64(kind.unwrap_or_default().as_bytes());
+        match &tree {
+            Tree::List(fields) if is_tuple => {
+                for (position, field) in (1..).zip(fields) {
+                    parts.add_leaves(root.wrapping_add(position), field);
+                }
+            }
+            _ => parts.add_leaves(root, &tree),
+        }
+        Self {
+            exact: Some(exact as u32),
+            layout: Some((grouping(0, &tree) as u32, positions(0, &tree) as u32)),
+            ..parts.into_target(&kind.map(|kind| format!("{kind} {text}")).unwrap_or(text))
+        }
     }
 
     /// Without the hashes that release 0.1.4 lacks.
@@ -145,7 +173,8 @@ impl Target {
         let ((old_grouping, old_positions), (grouping, positions)) =
             self.layout.zip(new.layout).unwrap_or_default();
         let is_reordered = self.order != new.order || old_positions != positions;
-        if old_grouping != grouping || (is_reordered && result.is_some_and(|result| has_order(&json(result))))
+        if old_grouping != grouping
+            || (is_reordered && result.is_some_and(|result| has_order(&result.tree())))
         {
             Some(Mismatch::Target)
         } else if old_positions != positions {
@@ -153,6 +182,11 @@ impl Target {
         } else {
             (is_same_build && self.has_other_arguments(new)).then_some(Mismatch::Arguments)
         }
+    }
+
+    /// The hash of its messages or its value. Journals of release 0.1.4 lack it.
+    pub(crate) fn arguments_digest(&self) -> Option<u32> {
+        self.exact
     }
 
     /// Whether its messages or its value differ in any way.
@@ -189,24 +223,25 @@ impl Target {
 struct Parts(BTreeMap<u64, u64>);
 
 impl Parts {
-    fn add(&mut self, path: u64, text: &str) {
+    fn add(&mut self, path: u64, hash: u64) {
         let sum = self.0.entry(path).or_default();
-        *sum = sum.wrapping_add(xxh3_64_with_seed(text.as_bytes(), path));
+        *sum = sum.wrapping_add(hash);
     }
 
     fn add_key(&mut self, key: &str) {
-        self.add(xxh3_64(key.split('/').next().unwrap_or_default().as_bytes()), key);
+        let path = xxh3_64(key.split('/').next().unwrap_or_default().as_bytes());
+        self.add(path, xxh3_64_with_seed(key.as_bytes(), path));
     }
 
-    fn add_leaves(&mut self, path: u64, value: &Value) {
+    fn add_leaves(&mut self, path: u64, value: &Tree) {
         match value {
-            Value::Array(items) => items.iter().for_each(|item| self.add_leaves(path, item)),
-            Value::Object(fields) => {
+            Tree::List(items) => items.iter().for_each(|item| self.add_leaves(path, item)),
+            Tree::Map(fields) => {
                 for (name, field) in fields {
-                    self.add_leaves(xxh3_64_with_seed(name.as_bytes(), path), field);
+                    self.add_leaves(tree::hash(name, path), field);
                 }
             }
-            leaf => self.add(path, &leaf.to_string()),
+            leaf => self.add(path, tree::hash(leaf, path)),
         }
     }
 
@@ -229,22 +264,53 @@ impl Parts {
 }
 
 /// The encoder has sorted the message's hash maps and hash sets, but for flattened ones, which only a body with field names can have.
-fn digest(message: &Tagged) -> u64 {
+fn digest_of_message(policy: Policy, message: &Tagged) -> u64 {
     match values::body::in_body(&message.body) {
-        Some(named) => Payload::of_parts(&[message.body.slice_ref(named)]).digest(),
+        Some(named) => digest(policy, &Payload::of_parts(&[message.body.slice_ref(named)])),
         None => xxh3_64(&message.body),
     }
 }
 
+fn digest(policy: Policy, value: &Payload) -> u64 {
+    if policy.hashes_trees {
+        return value.digest();
+    }
+    let text = value.to_string();
+    xxh3_64(sorted_json(&text).map_or(text, |json| json.to_string()).as_bytes())
+}
+
+fn tree_of_json(policy: Policy, text: &str) -> Option<Tree> {
+    if policy.hashes_trees { tree::of_json(text) } else { sorted_json(text).as_ref().map(tree::printed) }
+}
+
+fn sorted_json(text: &str) -> Option<Json> {
+    let mut json: Json = serde_json::from_str(text).ok()?;
+    json.sort_all_objects();
+    Some(json)
+}
+
+/// Its JSON, as far as a target shows it.
+fn beginning(value: &Tree) -> String {
+    struct Bounded(String);
+    impl fmt::Write for Bounded {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            self.0.push_str(text);
+            if self.0.len() > TEXT_BYTES_MAX { Err(fmt::Error) } else { Ok(()) }
+        }
+    }
+    let mut text = Bounded(String::new());
+    let _is_cut = write!(text, "{value}");
+    text.0
+}
+
 /// It changes if a value moves to another element, and not if elements move. An empty list counts as absent, as it does in [`Parts`].
-fn grouping(path: u64, value: &Value) -> u64 {
+fn grouping(path: u64, value: &Tree) -> u64 {
     let mut inner: Vec<_> = match value {
-        Value::Array(items) => items.iter().map(|item| grouping(path, item)).collect(),
-        Value::Object(fields) => fields
-            .iter()
-            .map(|(name, field)| grouping(xxh3_64_with_seed(name.as_bytes(), path), field))
-            .collect(),
-        leaf => return xxh3_64_with_seed(leaf.to_string().as_bytes(), path),
+        Tree::List(items) => items.iter().map(|item| grouping(path, item)).collect(),
+        Tree::Map(fields) => {
+            fields.iter().map(|(name, field)| grouping(tree::hash(name, path), field)).collect()
+        }
+        leaf => return tree::hash(leaf, path),
     };
     inner.retain(|hash| *hash != 0);
     let sum = inner.iter().copied().fold(0, u64::wrapping_add);
@@ -252,17 +318,17 @@ fn grouping(path: u64, value: &Value) -> u64 {
 }
 
 /// It changes if any value moves.
-fn positions(path: u64, value: &Value) -> u64 {
-    let at = |key: &[u8], inner| positions(xxh3_64_with_seed(key, path), inner);
+fn positions(path: u64, value: &Tree) -> u64 {
     match value {
-        Value::Array(items) => (0_u64..)
+        Tree::List(items) => (0_u64..)
             .zip(items)
-            .map(|(index, item)| at(&index.to_le_bytes(), item))
+            .map(|(index, item)| positions(xxh3_64_with_seed(&index.to_le_bytes(), path), item))
             .fold(0, u64::wrapping_add),
-        Value::Object(fields) => {
-            fields.iter().map(|(name, field)| at(name.as_bytes(), field)).fold(0, u64::wrapping_add)
-        }
-        leaf => xxh3_64_with_seed(leaf.to_string().as_bytes(), path),
+        Tree::Map(fields) => fields
+            .iter()
+            .map(|(name, field)| positions(tree::hash(name, path), field))
+            .fold(0, u64::wrapping_add),
+        leaf => tree::hash(leaf, path),
     }
 }
 
@@ -279,19 +345,6 @@ fn add_up_to(sums: Part, parts: &[Part], count: usize) -> Option<bool> {
     (0..parts.len()).find_map(|first| add_up_to(minus(sums, parts[first]), &parts[first + 1..], count))
 }
 
-fn json(payload: &Payload) -> Value {
-    serde_json::from_str(&payload.to_string()).unwrap_or_default()
-}
-
-/// Whether it matters which call or element gets which of these replies.
-fn has_order(replies: &Value) -> bool {
-    match replies {
-        Value::Array(items) => items.iter().any(|item| *item != items[0] || has_order(item)),
-        Value::Object(fields) => fields.values().any(has_order),
-        _ => false,
-    }
-}
-
 /// A run's state may hold a thousand targets, and one turn writes it.
 const PARTS_MAX: usize = 8;
 /// With these two, a search for the added fields tries at most 44,000 sets.
@@ -301,18 +354,22 @@ const TEXT_BYTES_MAX: usize = 160;
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
+    fn trees() -> Policy {
+        Policy { hashes_trees: true, ..Policy::default() }
+    }
+
     fn input(value: &Value) -> Target {
-        Target::input(None, value).unwrap()
+        Target::input(trees(), None, value).unwrap()
     }
 
     fn calls(calls: &[(&'static str, &'static [u8])]) -> Target {
         let message = |body: &'static [u8]| Tagged { tag: "add".to_owned(), version: 1, body: body.into() };
         let calls = Vec::from_iter(calls.iter().map(|(key, body)| (*key, message(body))));
-        Target::calls(calls.iter().map(|(key, message)| (*key, message)), |_| None)
+        Target::calls(trees(), calls.iter().map(|(key, message)| (*key, message)), |_| None)
     }
 
     #[test]
@@ -336,7 +393,7 @@ mod tests {
         let wide =
             |changed| input(&Value::from_iter((0..20).map(|field| (field.to_string(), field == changed))));
         assert!((0..20).all(|changed| wide(99).mismatch(&wide(changed), false, None).is_some()));
-        let pair = |pair: (&str, &str)| Target::input(None, &pair).unwrap();
+        let pair = |pair: (&str, &str)| Target::input(trees(), None, &pair).unwrap();
         assert!(pair(("ada", "bob")).mismatch(&pair(("bob", "ada")), true, None).is_some());
     }
 
