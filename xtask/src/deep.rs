@@ -57,7 +57,7 @@ enum Kind {
     Transactions,
     /// Workflows in the simulation, under all faults and deploys
     Workflows,
-    /// Generated workflows that an operator interrupts and repairs, 80 for each seed
+    /// Generated workflows with careless edits and mistakes, or that an operator interrupts and repairs, 246 for each seed
     Programs,
     /// Days of fifty nodes at 5 % loss under a removal policy, which must remove nobody
     Liveness,

@@ -1,4 +1,4 @@
-//! Generated workflows with an operator, in rounds of fresh seeds until the time is up, or so many seeds are done.
+//! Generated workflows with an operator or with a mistake, in rounds of fresh seeds until the time is up, or so many seeds are done.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,7 +24,7 @@ pub(super) fn run(root: &Path, limit: Duration, seed: u32, seeds: Option<u64>) -
     while next < end && stopwatch.passed() < limit {
         let until = end.min(next + SEEDS_A_ROUND);
         let output = tests(root)
-            .args(["--", "generated::operated", "--nocapture", "--test-threads", "1"])
+            .args(["--", "generated::operated", "generated::careless", "--nocapture", "--test-threads", "1"])
             .env("PROGRAM_SEEDS", format!("{next}..{until}"))
             .stderr(Stdio::inherit())
             .output()
@@ -64,8 +64,12 @@ fn figure(line: &str) -> Option<(&str, u64)> {
     Some((name, count.parse().ok()?))
 }
 
-const REPORTED: [(&str, &str); 7] = [
+const REPORTED: [(&str, &str); 11] = [
     ("program", "programs"),
+    ("careless", "with a mistake"),
+    ("careful", "with declared edits"),
+    ("accept", "acceptances"),
+    ("repeated start", "repeated starts"),
     ("resume", "resumes"),
     ("rewind", "rewinds"),
     ("bulk command", "bulk commands"),
@@ -73,5 +77,5 @@ const REPORTED: [(&str, &str); 7] = [
     ("paused", "pauses"),
     ("refusal", "refusals"),
 ];
-/// A seed has 100 programs.
-const SEEDS_A_ROUND: u64 = 25;
+/// A seed has 246 programs.
+const SEEDS_A_ROUND: u64 = 10;

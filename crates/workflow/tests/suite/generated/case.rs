@@ -273,6 +273,6 @@ pub(super) fn now_ms() -> u64 {
     host::time_of_day().duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap()
 }
 
-fn clock(ms: u64) -> String {
+pub(super) fn clock(ms: u64) -> String {
     format!("{:03}.{:03}", ms / 1_000 % 1_000, ms % 1_000)
 }

@@ -175,7 +175,7 @@ impl Maker {
         let outage = (self.has_outages && self.random.percent(outage_percent)).then(|| self.outage());
         let undo =
             if is_undoable && around.has_in_this_run(&[Group::Saga]) { self.undo(around) } else { None };
-        // The guide asks for an input in a loop. A replay must be right without one.
+        // The guide asks for an input in a loop. A replay must also be right with `repeated` in its place.
         let has_input = self.has_outages && (around.times() > 1 || self.random.one_in(4));
         self.ids += 1;
         Node { id: self.ids, seed, shape, has_input, outage, undo }

@@ -25,9 +25,11 @@ pub(super) enum Event {
     /// All effects with this label are reversed. There may have been none.
     Undone(String),
     UndoFailed(String),
-    /// The operator has ordered to repeat these effects although they stand.
+    /// The operator has allowed to repeat these effects, or to leave them behind, although they stand.
     WrittenOff(Vec<String>),
     Cancelled,
+    /// The operator has accepted a pause after a careless edit.
+    Accepted,
     Resumed(Plan),
     /// The function or the operator has seen a promise broken.
     Complaint(#[serde(skip)] &'static str),

@@ -2,10 +2,12 @@
 //!
 //! `grammar` draws a `program`, and `execution` interprets it. Its effects reach a `provider`, which keeps a `ledger`. An `operator`
 //! interrupts and repairs each `case`, and the `oracle` judges it by that ledger. `simulation` puts the programs of a seed into one world.
+//! `careless` has programs with mistakes, for the same provider.
 //!
 //! A test runs seed 0, or the one in `CLUSTERLUCK_SEED`. With `PROGRAM_SEEDS=0..50` it runs all of those, and prints their figures.
 //! Each wrong program gets a report that begins with `FAULT`.
 
+mod careless;
 mod case;
 mod execution;
 mod grammar;
@@ -146,9 +148,15 @@ fn ordinary_programs_undo_all_their_work_when_they_are_cancelled() {
 }
 
 #[test]
-fn ordinary_programs_are_right_through_deploys_and_rollbacks() {
-    check(Class { specials: &[Added, Removed, Swapped, RemovedSleep], builds: "ABAB", ..ORDINARY });
-    check(Class { specials: &[Patched, Renamed], builds: "ABB", ..ORDINARY });
+fn ordinary_programs_are_right_through_declared_deploys() {
+    let specials = &[DeclaredAdded, Patched, Renamed, PatchedRemoval, PatchedSwap];
+    check(Class { specials, builds: "ABB", ..ORDINARY });
+}
+
+#[test]
+fn ordinary_programs_are_right_or_pause_through_careless_deploys_and_rollbacks() {
+    let specials = &[Added, Removed, Swapped, RemovedSleep, Misnamed, Rescoped];
+    check(Class { specials, builds: "ABAB", may_pause: true, ..ORDINARY });
 }
 
 #[test]
@@ -192,7 +200,7 @@ fn operated_programs_with_tasks_are_right_through_crashes() {
 #[tier::slow]
 #[test]
 fn operated_programs_are_right_or_pause_through_deploys() {
-    let specials = &[Added, Removed, Swapped, Patched, Renamed];
+    let specials = &[Added, Removed, Swapped, Misnamed, Rescoped, Patched, Renamed, DeclaredAdded];
     check(Class { specials, builds: "ABB", may_pause: true, ..OPERATED });
 }
 

@@ -54,7 +54,7 @@ pub(super) fn history(ledger: &Ledger) -> Verdict {
                 require(!undone.contains(label), "an effect follows its compensation", label)?;
             }
             Event::Undone(label) => _ = undone.insert(label),
-            Event::Resumed(_) => undone.clear(),
+            Event::Resumed(_) | Event::Accepted => undone.clear(),
             Event::Complaint(complaint) => require(false, complaint, "see the ledger")?,
             _ => {}
         }
@@ -69,13 +69,39 @@ pub(super) fn compensation_is_last(ledger: &Ledger) -> Verdict {
     require(late.is_none(), "an effect follows the compensation", format_args!("{late:?}"))
 }
 
-fn completed(ledger: &Ledger, end: &End) -> Verdict {
+/// For a run that has completed without an undo action: its results are the effects that stand.
+pub(super) fn all_is_known(ledger: &Ledger) -> Verdict {
+    results_stand(ledger)?;
+    for effect in standing(&ledger.events).iter().filter(|effect| !effect.is_written_off) {
+        let is_known = ledger.beliefs[""].results.iter().any(|(label, _)| label == effect.label);
+        require(is_known, "an effect is left behind", effect.label)?;
+    }
+    Ok(())
+}
+
+/// For a program that is one saga, and has failed. An acceptance before the failure covers only the effects that its build lacks.
+pub(super) fn all_is_undone(ledger: &Ledger) -> Verdict {
+    let mut unwinding = ledger.events.iter().skip_while(|event| !matches!(event, Event::Failed(_)));
+    let is_accepted = unwinding.any(|event| *event == Event::Accepted);
+    match standing(&ledger.events).iter().find(|effect| !effect.is_written_off) {
+        Some(effect) => require(is_accepted, "a failed saga has left an effect", effect.label),
+        None => Ok(()),
+    }
+}
+
+fn results_stand(ledger: &Ledger) -> Verdict {
     let standing = standing(&ledger.events);
     for (label, receipt) in &ledger.beliefs[""].results {
         let mut candidates = standing.iter().filter(|effect| effect.label == label);
         let stands = candidates.any(|effect| receipt.is_none_or(|receipt| receipt == effect.receipt));
         require(stands, "it rests on an effect or a signal that does not stand", label)?;
     }
+    Ok(())
+}
+
+fn completed(ledger: &Ledger, end: &End) -> Verdict {
+    results_stand(ledger)?;
+    let standing = standing(&ledger.events);
     for label in &end.required {
         require(ledger.stands(label), "an effect is missing", label)?;
     }
@@ -178,6 +204,7 @@ mod tests {
                 "owe" => ledger.events.push(Event::UndoFailed(label)),
                 "write-off" => ledger.events.push(Event::WrittenOff(vec![label])),
                 "cancel" => ledger.events.push(Event::Cancelled),
+                "accept" => ledger.events.push(Event::Accepted),
                 "resume" => ledger.events.push(resumed(Failed, Vec::new())),
                 "renew" => ledger.events.push(resumed(Failed, vec![label.clone()])),
                 "continue" => ledger.events.push(resumed(Terminated, Vec::new())),
@@ -240,5 +267,7 @@ mod tests {
             assert_eq!(broken_rule(status, reason, story), Some(rule), "{story}");
         }
         assert!(compensation_is_last(&ledger("do a, undo a, do b")).is_err());
+        assert!(all_is_known(&ledger("do a, do b, accept, trust 0")).is_err());
+        assert!(all_is_undone(&ledger("do a, do c, write-off c, accept, fail b")).is_err());
     }
 }

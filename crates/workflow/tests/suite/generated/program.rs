@@ -94,16 +94,23 @@ pub(super) enum Leaf {
     Budget,
     Rotate,
     WideJoin,
-    /// These differ between the two builds.
+    /// The new build has these edits without declaring them.
     Added,
     Removed,
     Swapped,
     RemovedSleep,
+    Misnamed,
+    Rescoped,
+    /// It declares these.
     Patched,
+    PatchedRemoval,
+    PatchedSwap,
     Renamed,
+    DeclaredAdded,
     AddedFailure,
     /// It fails the saga for the value of an added step.
     AddedVerdict,
+    /// The new build calls another key.
     ChangedKey,
     /// These loop over a `HashMap`.
     Sorted,
@@ -272,17 +279,20 @@ impl Node {
         let label = |suffix: &str| self.label(path, suffix);
         match self.shape {
             Shape::Group(Group::Alerted, _)
-            | Shape::Leaf(Transfer | DroppedChild | Added | Removed | AddedVerdict | ChangedKey) => {
+            | Shape::Leaf(
+                Transfer | DroppedChild | Added | DeclaredAdded | Removed | PatchedRemoval | AddedVerdict
+                | ChangedKey,
+            ) => {
                 vec![label("?")]
             }
             Shape::Group(Group::ByHand, _)
             | Shape::Leaf(
                 Step | Queued | Call | Child | Start | SendTo | Payment | Dated | Drawn | Race | Select
-                | Patched | Renamed | Unrecorded | Switched | TokioTimeout,
+                | Patched | Renamed | Misnamed | Rescoped | Unrecorded | Switched | TokioTimeout,
             ) => vec![label("")],
             Shape::Group(..)
             | Shape::Leaf(Flaky | Sleep | Signal | Verdict | RemovedSleep | AddedFailure) => Vec::new(),
-            Shape::Leaf(Swapped | Transaction | Dependent) => vec![label("a"), label("b")],
+            Shape::Leaf(Swapped | PatchedSwap | Transaction | Dependent) => vec![label("a"), label("b")],
             Shape::Leaf(
                 Gather | Budget | Rotate | WideJoin | Sorted | MapOfCalls | MapOfArguments | MapOfChildren
                 | MapOfInputs | MapOfNames,

@@ -225,7 +225,7 @@ pub(super) async fn mailbox(wf: Workflow, name: String) -> Result<(), Failure> {
         let [forward, undo] = [name.clone(), format!("undo {name}")]
             .map(|name| Box::pin(wf.receive(Signal::named(name.leak()))));
         let request = select(forward, undo).await.factor_first().0?;
-        step(&wf, "work".to_owned(), request, 0).await?;
+        step(&wf, "work".to_owned(), request, 0).repeated().await?;
     }
 }
 

@@ -21,7 +21,14 @@ use crate::frozen::Frozen;
 use crate::one_seed::in_a_world;
 
 pub(super) fn check(class: Class) {
-    let simulation = Simulation::new(move |world| simulate(world, class)).self_check(0).shrinking_runs(0);
+    survey(move |world| simulate(world, class));
+}
+
+/// Runs one seed, or those of `PROGRAM_SEEDS`.
+pub(super) fn survey<F: Future<Output = sim::Result> + Send + 'static>(
+    test: impl Fn(World) -> F + Send + Sync + 'static,
+) {
+    let simulation = Simulation::new(test).self_check(0).shrinking_runs(0).time_limit(3_600 * SECOND);
     let Some(seeds) = surveyed_seeds() else {
         simulation.run(0..1);
         return;
@@ -120,7 +127,11 @@ async fn operate(
         let is_short = class.operating != Operating::Never && second < 20 && random.one_in(2);
         world.run_for(if is_short { ms(100 + random.below(400)) } else { SECOND }).await;
     }
-    let reports = Vec::from_iter(tenants.iter().flat_map(Tenant::reports));
+    conclude(&Vec::from_iter(tenants.iter().flat_map(Tenant::reports)))
+}
+
+/// Fails the seed if a program has a report.
+pub(super) fn conclude(reports: &[&str]) -> sim::Result {
     if reports.is_empty() {
         return Ok(());
     }

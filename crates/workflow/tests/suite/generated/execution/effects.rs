@@ -62,6 +62,7 @@ impl<'a> Place<'a> {
                     name,
                     async |step| if step.attempt() < 2 { Err("again".into()) } else { step.emit(&()).await },
                 )
+                .repeated()
                 .await
             }
             Leaf::Queued => {
@@ -319,7 +320,7 @@ impl<'a> Place<'a> {
     }
 
     fn with_input<'b, T>(&self, step: Operation<'b, T>) -> Operation<'b, T> {
-        if self.node.has_input { step.input(&self.label("")) } else { step }
+        if self.node.has_input { step.input(&self.label("")) } else { step.repeated() }
     }
 
     fn request(&self, labels: Vec<String>) -> Request {

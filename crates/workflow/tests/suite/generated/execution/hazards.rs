@@ -52,7 +52,6 @@ impl Place<'_> {
     pub(super) async fn hazard(&self, leaf: Leaf) -> Result<(), Failure> {
         let Execution { wf, provider, customer, is_new, .. } = *self.execution;
         let name = |suffix: &str| self.name(suffix);
-        let optional = || self.act(name(""), vec![self.label("?")], 100);
         match leaf {
             Leaf::Race => {
                 let late = async {
@@ -74,26 +73,6 @@ impl Place<'_> {
             Leaf::Select => self.step(self.select().await?).await,
             Leaf::Gather | Leaf::Budget | Leaf::Rotate => self.gather(leaf).await,
             Leaf::WideJoin => self.wide_join().await,
-            Leaf::Added | Leaf::Removed if is_new == (leaf == Leaf::Added) => optional().await.map(drop),
-            Leaf::RemovedSleep if !is_new => wf.sleep(name(""), 2 * SECOND).await,
-            Leaf::AddedFailure if is_new => {
-                wf.step(name(""), async |_| Err(Failure::permanent("added"))).await
-            }
-            Leaf::AddedVerdict if is_new => optional().await.and(Err("added".into())),
-            Leaf::Added | Leaf::Removed | Leaf::RemovedSleep | Leaf::AddedFailure | Leaf::AddedVerdict => {
-                Ok(())
-            }
-            Leaf::Swapped => {
-                for suffix in if is_new { ["b", "a"] } else { ["a", "b"] } {
-                    self.act(name(suffix), vec![self.label(suffix)], 100).await?;
-                }
-                Ok(())
-            }
-            Leaf::Patched => self.step(if is_new && wf.patched(&name("")) { "new" } else { "old" }).await,
-            Leaf::Renamed if is_new => {
-                self.step(wf.renamed(&name("old"), &name("new")).trim_start_matches(char::is_numeric)).await
-            }
-            Leaf::Renamed => self.step("old").await,
             Leaf::ChangedKey => {
                 self.call(name(""), self.label("?"), &self.label(&format!(" {is_new}"))).await
             }
@@ -115,7 +94,44 @@ impl Place<'_> {
                     .ok();
                 self.step("").await
             }
-            _ => self.hash_map(leaf).await,
+            Leaf::Sorted
+            | Leaf::MapOfCalls
+            | Leaf::MapOfArguments
+            | Leaf::MapOfChildren
+            | Leaf::MapOfInputs
+            | Leaf::MapOfNames => self.hash_map(leaf).await,
+            _ => self.edited(leaf).await,
+        }
+    }
+
+    async fn edited(&self, leaf: Leaf) -> Result<(), Failure> {
+        use Leaf::*;
+        let Execution { wf, is_new, .. } = *self.execution;
+        let name = |suffix: &str| self.name(suffix);
+        let optional = || self.act(name(""), vec![self.label("?")], 100);
+        let has_patch = matches!(leaf, Patched | PatchedRemoval | PatchedSwap);
+        let is_edited = is_new && (!has_patch || wf.patched(&name("")));
+        match (leaf, is_edited) {
+            (Added, true) | (Removed | PatchedRemoval, false) => optional().await.map(drop),
+            (DeclaredAdded, true) => optional().added().await.map(drop),
+            (RemovedSleep, false) => wf.sleep(name(""), 2 * SECOND).await,
+            (AddedFailure, true) => {
+                wf.step(name(""), async |_| Err(Failure::permanent("added"))).added().await
+            }
+            (AddedVerdict, true) => optional().added().await.and(Err("added".into())),
+            (Swapped | PatchedSwap, _) => {
+                for suffix in if is_edited { ["b", "a"] } else { ["a", "b"] } {
+                    self.act(name(suffix), vec![self.label(suffix)], 100).await?;
+                }
+                Ok(())
+            }
+            (Patched | Misnamed, true) => self.step("new").await,
+            (Renamed, true) => {
+                self.step(wf.renamed(&name("old"), &name("new")).trim_start_matches(char::is_numeric)).await
+            }
+            (Rescoped, true) => wf.scope("moved", self.step("old")).await,
+            (Patched | Misnamed | Renamed | Rescoped, false) => self.step("old").await,
+            _ => Ok(()),
         }
     }
 
@@ -183,7 +199,7 @@ impl Place<'_> {
             }
             Ok(())
         };
-        let fetch = |part| self.execution.wf.step(self.name(&format!(" get {part}")), read);
+        let fetch = |part| self.execution.wf.step(self.name(&format!(" get {part}")), read).repeated();
         let open = async {
             for _ in 0..=random.below(3) {
                 join_all((0..16 + random.below(8)).map(fetch)).await;
@@ -212,7 +228,7 @@ impl Place<'_> {
         let Execution { wf, is_new, .. } = *self.execution;
         let items = self.node.items();
         let load = async |_| Ok(HashMap::<u64, u64, Shuffled>::from_iter((0..items).map(|item| (item, 1))));
-        let mut keys = Vec::from_iter(wf.step(self.name(" load"), load).await?.into_keys());
+        let mut keys = Vec::from_iter(wf.step(self.name(" load"), load).repeated().await?.into_keys());
         // The new build repairs the loop.
         if leaf == Leaf::Sorted || is_new {
             keys.sort_unstable();

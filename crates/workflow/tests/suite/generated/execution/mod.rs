@@ -169,7 +169,10 @@ impl<'a> Place<'a> {
                 stream::FuturesUnordered::from_iter(all()).collect::<Vec<_>>().map(Result::from_iter).boxed()
             }
             Group::Semaphore => self.limited().boxed(),
-            Group::Map => wf.map(self.name(""), self.parts(), 2, Self::execute).map_ok(drop).boxed(),
+            Group::Map => {
+                let (name, rounds) = (self.name(""), 0..self.parts().len());
+                wf.map(name, rounds, 2, move |round| self.part(round)).map_ok(drop).boxed()
+            }
             Group::Scope => wf.scope(self.node.id, self.part(0)).boxed(),
             Group::Uncancellable => wf
                 .uncancellable(self.part(0))

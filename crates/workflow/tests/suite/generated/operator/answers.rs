@@ -37,12 +37,14 @@ enum Question {
     Message,
     LostPause,
     Order,
+    Stale,
     Repeat,
 }
 
 impl Question {
     fn of(text: &str) -> Option<Self> {
         let known = [
+            ("may have used the result of", Self::Stale),
             ("whether it has handled", Self::Handled),
             ("ran after the failure", Self::Compensation),
             ("has failed by itself", Self::ByItself),
@@ -89,7 +91,8 @@ impl Answers {
             }
             Question::Signal if self.keeps_signal(case, &shown[0], keeps[0]) => self.keep(keeps[0]),
             Question::Time if !keeps[0].contains(" start#") => self.keep(keeps[0]),
-            Question::Timeout => self.keep(keeps[0]),
+            // A step that uses a result has it in its input.
+            Question::Timeout | Question::Stale => self.keep(keeps[0]),
             Question::LeftBehind => self.gives_up = true,
             Question::Order if self.precedes_target(case, &shown[0], keeps[0]) => self.keep(keeps[0]),
             Question::Handled | Question::Order | Question::Signal | Question::Time => {
