@@ -54,7 +54,7 @@ async fn mail(wf: Workflow, (): ()) -> Result<(), Failure> {
 
 async fn import(wf: Workflow, pages: u32) -> Result<(), Failure> {
     for page in 0..pages {
-        wf.step("page", |_| async move { Ok(page) }).await?;
+        wf.step("page", |_| async move { Ok(page) }).input(&page).await?;
     }
     wf.receive(Signal::named("done")).await
 }
@@ -126,13 +126,15 @@ async fn a_rejected_signal_is_reported_until_it_is_discarded(node: &Node<'_>, sh
     };
     declare(shop, "bonuses", Kind::new(late));
     data(node, "start bonuses ada --wait").await;
-    let doctor = async || node.run(&["doctor", "--timeout", "60s"]).await.out;
+    let doctor =
+        async || node.run(&["doctor", "--timeout", "60s"]).await.document()["data"]["findings"].to_string();
     eventually("doctor reports the signal", async || doctor().await.contains("workflow-set-aside")).await;
     let rows =
         node.run(&["durable", "rows", "--", "workflow:payrolls", "may", "set_aside.messages"]).await.out;
     assert!(rows.contains("4711") && rows.contains("already ended"), "{rows}");
     assert_eq!(data(node, "discard payrolls --yes").await["changed"], 1);
-    assert!(!doctor().await.contains("workflow-set-aside"));
+    let findings = doctor().await;
+    assert!(!findings.contains("workflow-set-aside"), "{findings}");
 }
 
 async fn a_divergence_is_shown_and_accepted(place: &Place, node: &Node<'_>, shop: &Cluster) {

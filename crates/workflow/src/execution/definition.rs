@@ -241,6 +241,12 @@ impl Definition {
         }
     }
 
+    /// The rejection of a declared signal that has such a field.
+    pub(crate) fn unknown_signal_field(&self, Signal { name, value }: &Signal) -> Option<Error> {
+        let misfit = self.signals.get(name)?.misfit(value, self.store.system())?;
+        matches!(misfit, Misfit::UnknownField(_)).then(|| misfit.error(&format!("the signal `{name}`")))
+    }
+
     /// A panic of the type pauses the run when the function reads the input.
     pub(crate) fn unknown_input_field(&self, input: &Payload) -> Option<String> {
         match catch_unwind(AssertUnwindSafe(|| self.input.check.misfit(input, self.store.system())))
