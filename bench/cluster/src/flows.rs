@@ -70,7 +70,7 @@ pub fn app() -> App {
 
 pub async fn queued_steps(wf: Workflow, count: u32) -> Result<(), Failure> {
     for _ in 0..count {
-        wf.step("empty", |_| async { Ok(()) }).queue(QUEUE).await?;
+        wf.step("empty", |_| async { Ok(()) }).repeated().queue(QUEUE).await?;
     }
     Ok(())
 }
@@ -108,7 +108,7 @@ async fn debit(wf: Workflow, is_call: bool) -> Result<(), Failure> {
 
 async fn steps(wf: &Workflow, count: u32) -> Result<(), Failure> {
     for _ in 0..count {
-        wf.step("empty", |_| async { Ok(()) }).await?;
+        wf.step("empty", |_| async { Ok(()) }).repeated().await?;
     }
     Ok(())
 }
@@ -130,7 +130,7 @@ async fn ticker(wf: Workflow, until: SystemTime) -> Result<Vec<Tick>, Failure> {
             tokio::time::sleep(TICK).await;
             Ok(tick)
         });
-        let tick = tick.await?;
+        let tick = tick.repeated().await?;
         if moves.last().is_none_or(|last| last.process != tick.process) {
             moves.push(tick);
         }

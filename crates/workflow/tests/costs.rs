@@ -64,7 +64,7 @@ impl Account {
 
 async fn steps(wf: Workflow, (count, is_queued): (u32, bool)) -> Result<(), Failure> {
     for _ in 0..count {
-        let step = wf.step("empty", async |_| Ok(()));
+        let step = wf.step("empty", async |_| Ok(())).repeated();
         if is_queued { step.queue(QUEUE) } else { step }.await?;
     }
     Ok(())

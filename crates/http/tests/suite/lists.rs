@@ -41,6 +41,7 @@ async fn track(wf: Workflow, number: u32) -> Result<(), Failure> {
             pass(2).await;
             Ok(())
         })
+        .repeated()
         .await?;
         wf.sleep("pause", 2 * SECOND).await?;
     }

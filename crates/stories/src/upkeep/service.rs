@@ -71,7 +71,7 @@ async fn endless(wf: Workflow, (): ()) -> Result<(), Failure> {
             tokio::time::sleep(SECOND / 10).await;
             Ok(())
         };
-        wf.step("work", work).await?;
+        wf.step("work", work).input(&round).await?;
         wf.sleep("rest", SECOND / 5).await?;
     }
     wf.receive(Signal::named("never")).await

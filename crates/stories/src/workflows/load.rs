@@ -12,7 +12,7 @@ use clusterluck::workflow::{Error, KIND_PREFIX, Run, Sort, Status, Workflows};
 
 use super::account::{ACCOUNT_COUNT, ACCOUNTS, Effect, Post, account};
 use super::check::{Ask, Piece, Report, Runs, Seen};
-use super::order::{ADDED, ORDERS, Order, PARCELS, REMOVED, TICK, Tick, fact_of, orders};
+use super::order::{ORDERS, Order, PARCELS, TICK, Tick, fact_of, orders};
 use crate::holds::retry_held_runs;
 
 /// What the machines of one simulated run share.
@@ -129,7 +129,7 @@ impl Load {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         for key in &keys {
             let run = orders(&caller).key(key);
-            let seen = match tokio::time::timeout_at(deadline, Self::result_after_the_rollback(&run, &caller))
+            let seen = match tokio::time::timeout_at(deadline, Self::result_after_the_deploys(&run, &caller))
                 .await
             {
                 Ok(result) => ending(result),
@@ -164,19 +164,14 @@ impl Load {
         Ok(())
     }
 
-    /// An operator accepts the pauses that the guide predicts for the rollback, and no others.
-    async fn result_after_the_rollback(run: &Run<Order, Report>, caller: &Caller) -> Result<Report, Error> {
+    /// An operator releases the steps that are held back, and accepts nothing.
+    async fn result_after_the_deploys(run: &Run<Order, Report>, caller: &Caller) -> Result<Report, Error> {
         loop {
             if let Ok(result) = tokio::time::timeout(5 * SECOND, run.result()).await {
                 return result;
             }
             for kind in [ORDERS, PARCELS] {
                 retry_held_runs(caller, kind).await?;
-            }
-            let reason = run.describe().await?.reason.unwrap_or_default();
-            if follows_from_the_rollback(&reason, run).await? {
-                host::reached("an operator accepts a rollback");
-                run.accept().await?;
             }
         }
     }
@@ -220,28 +215,6 @@ fn ending(result: Result<Report, Error>) -> Seen {
         Err(Error::NotFound) => Seen::NotFound,
         Err(error) => Seen::NoResult(error.to_string()),
     }
-}
-
-/// The rollback removes one step, adds one, and swaps two. It adds all others to a run that the removed step has failed. A run pauses
-/// if an added operation fails in front of a recorded one, or any operation in front of a removed one. It also pauses if it
-/// restarts without `last`, which the new build has begun in response to the failure of its added step.
-async fn follows_from_the_rollback(reason: &str, run: &Run<Order, Report>) -> Result<bool, Error> {
-    if reason.starts_with("this build has not reached `last`, which followed a failure") {
-        return has_added_step_failed(run).await;
-    }
-    let Some((failed, skipped)) = reason.split_once(" has failed before the recorded ") else {
-        return Ok(false);
-    };
-    let is = |text: &str, name: &str| text.starts_with(&format!("`{name}`"));
-    if is(skipped, ADDED) || is(failed, REMOVED) || (is(failed, "first") && is(skipped, "second")) {
-        return Ok(true);
-    }
-    has_added_step_failed(run).await
-}
-
-async fn has_added_step_failed(run: &Run<Order, Report>) -> Result<bool, Error> {
-    let journal = run.journal().take(usize::MAX).await?;
-    Ok(journal.iter().any(|(_, entry)| entry.name == ADDED && entry.result.is_err()))
 }
 
 /// Why a run stands still, its operations with their builds, and the state of its children.

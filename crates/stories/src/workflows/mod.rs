@@ -23,15 +23,15 @@ pub const STORY: Story = Story {
         COMPARED,
         "a workflow is lost with its server",
         "a new leader locks a prepared key",
-        "a failure has kept a workflow from the effects of another build",
+        "a workflow misses an operation of another build",
     ],
     storm: Duration::from_secs(12),
     recovery: Duration::from_secs(10),
     run: |world, plan| Box::pin(run(world, plan)),
 };
 
-/// Two of four seeds deploy a new build before the storm, start either build during it, and roll back after it. Two of three have
-/// strict runs.
+/// Two of four seeds deploy a new build before the storm, and start either build during it. Two of three have strict runs, which
+/// the old build pauses after their patch, and which end under the new build. The others end after a rollback.
 async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
     let load = Load::new(&world);
     let deploys = world.seed() % 4 >= 2;
@@ -50,7 +50,8 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
     load.begin_storm();
     world.nemesis(plan.faults_for_measuring(&world), plan.storm).await;
     if deploys {
-        stage.nodes.deploy(move |builder| member(builder, Build::Old)).await?;
+        let last = if is_strict { Build::New } else { Build::Old };
+        stage.nodes.deploy(move |builder| member(builder, last)).await?;
     }
     load.end();
     world.settle(plan.recovery).await?;

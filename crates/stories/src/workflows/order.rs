@@ -18,7 +18,7 @@ use crate::harness::has_true_clocks;
 
 pub(super) type Orders = Workflows<Order, Report>;
 
-/// The new build adds a step, removes one, and swaps two. In a strict run the failure of the added step ends the work.
+/// The new build adds a step, removes one, and swaps two. In a strict run that is under a patch, and the failure of the added step ends the work.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Build {
     Old,
@@ -131,6 +131,8 @@ impl Execution {
 
     /// It fails only if the run is cancelled, or with the added step.
     async fn work(&mut self, build: Build, payer: u64, random: &mut Random) -> Result<(), Failure> {
+        let keeps_old_code = build == Build::New && self.order.report.is_strict && !self.wf.patched("new");
+        let build = if keeps_old_code { Build::Old } else { build };
         if build == Build::New && self.order.report.is_strict {
             let added = self
                 .wf
@@ -336,8 +338,8 @@ fn retry() -> Retry {
 }
 
 pub(super) const ORDERS: &str = "orders";
-pub(super) const ADDED: &str = "added";
-pub(super) const REMOVED: &str = "removed";
+const ADDED: &str = "added";
+const REMOVED: &str = "removed";
 pub(super) const TICK: &str = "tick";
 pub(super) const PARCELS: &str = "parcels";
 /// Clocks leap by up to a year, in both directions.

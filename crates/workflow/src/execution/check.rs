@@ -91,7 +91,7 @@ pub(crate) fn has_timer(copy: &Arc<Execution>) -> bool {
     end.is_none() && function.take_wake()
 }
 
-/// Pauses a resumed run whose function would not reach its own effects even with the results from before the resume.
+/// Pauses a resumed run whose function would not reach its effects even with the results from before the resume.
 ///
 /// After `yield_now` a copy only seems to be at rest, so it gets `grace_period` to go on.
 pub(crate) async fn replay_before_resumes(original: &Execution, grace_period: Duration) {
@@ -116,7 +116,8 @@ pub(crate) async fn replay_before_resumes(original: &Execution, grace_period: Du
                 replay_until(&copy, &mut function, |replay| first_missed(replay).is_none()).is_some();
             let begun = copy.lock().replay.history().begun();
             let missed = first_missed(&copy.lock().replay);
-            if missed.is_none() {
+            // Nothing shows where the function would go on from an added operation.
+            if missed.is_none() || copy.lock().replay.awaits_added() {
                 break;
             } else if has_ended || last_begun.as_ref() == Some(&begun) {
                 return original.lock().replay.finish_check_before_resumes(missed);

@@ -226,6 +226,7 @@ impl Execution {
     /// The user's function, before its first poll.
     pub(crate) fn function(self: &Arc<Self>) -> Function {
         let input = self.lock().replay.input();
+        let is_lenient = !self.lock().replay.policy().pauses_on_divergence;
         let execution = Arc::clone(self);
         let future = Box::pin(async move {
             match input {
@@ -233,7 +234,7 @@ impl Execution {
                 None => execution.stop(End::Paused("the journal has no input".to_owned())).await,
             }
         });
-        Function::new(future, Arc::clone(&self.polls))
+        Function::new(future, Arc::clone(&self.polls), is_lenient)
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Shared> {

@@ -25,10 +25,20 @@ pub(crate) struct Options {
     pub(crate) retry: Option<Retry>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) is_uncancellable: bool,
+    pub(crate) is_added: bool,
+    pub(crate) is_repeated: bool,
     /// Its queue is empty if it has none.
     pub(crate) place: QueuePlace,
     /// Few operations have them.
     pub(crate) task_limits: Option<Box<TaskLimits>>,
+}
+
+impl Options {
+    pub(crate) fn apply(&self, begin: &mut Begin) {
+        begin.is_cancellable = !self.is_uncancellable;
+        begin.is_added = self.is_added;
+        begin.identity.is_repeated = self.is_repeated;
+    }
 }
 
 /// An operation that has begun. It is withdrawn when the function drops it.
@@ -79,15 +89,11 @@ pub(crate) async fn perform<F: Future<Output = Report>>(
         let (id, pending) = match waiting.decision().await {
             Decision::Done(result) => return result,
             Decision::Run(run) => *run,
-            Decision::Announce(id) => {
-                execution.report(&id, Report::Announced);
-                continue;
-            }
         };
         let attempt = pin!(act(&id, pending));
         match select(waiting.decision(), pin!(execution.polls.run(attempt))).await {
             Either::Left((Decision::Done(result), _)) => return result,
-            Either::Left(_) => unreachable!("a running operation is not allowed again"),
+            Either::Left((Decision::Run(_), _)) => unreachable!("a running operation is not allowed again"),
             Either::Right((done, _)) => execution.report(&id, done),
         }
     }

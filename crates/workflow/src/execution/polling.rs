@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker, ready};
 
+use durable::__private::{with_requests, without_requests};
 use futures_util::task::AtomicWaker;
 use netkernel::BoxFuture;
 use tokio::task::coop;
@@ -62,6 +63,8 @@ pub(crate) struct Function {
     future: BoxFuture<'static, Recorded>,
     polls: Arc<Polls>,
     waker: Waker,
+    /// Only a lenient run may send the store a request outside an operation.
+    may_send_requests: bool,
 }
 
 impl Wake for Alarm {
@@ -148,7 +151,7 @@ impl Polls {
                 return Poll::Pending;
             }
             attempt.is_due.store(false, Ordering::SeqCst);
-            poll_and_restore_budget(future.as_mut(), &mut Context::from_waker(&waker))
+            with_requests(|| poll_and_restore_budget(future.as_mut(), &mut Context::from_waker(&waker)))
         })
         .await
     }
@@ -174,11 +177,15 @@ impl Polls {
 }
 
 impl Function {
-    pub(crate) fn new(future: BoxFuture<'static, Recorded>, polls: Arc<Polls>) -> Self {
+    pub(crate) fn new(
+        future: BoxFuture<'static, Recorded>,
+        polls: Arc<Polls>,
+        may_send_requests: bool,
+    ) -> Self {
         let waker = Waker::from(Arc::clone(&polls.alarm));
         polls.direct.store(waker.data().addr(), Ordering::Relaxed);
         waker.wake_by_ref();
-        Self { future, polls, waker }
+        Self { future, polls, waker, may_send_requests }
     }
 
     /// Whether it was woken since this was last asked.
@@ -230,8 +237,13 @@ impl Function {
             true => future.poll(context),
             false => pin!(tokio::task::unconstrained(future)).poll(context),
         };
-        match catch_unwind(AssertUnwindSafe(poll)) {
-            Ok(polled) => polled.map(End::Returned),
+        let guarded = || if self.may_send_requests { (poll(), None) } else { without_requests(poll) };
+        match catch_unwind(AssertUnwindSafe(guarded)) {
+            Ok((polled, None)) => polled.map(End::Returned),
+            Ok((_, Some(request))) => Poll::Ready(End::Paused(format!(
+                "it awaits a request to `{request}` that is no operation, so each replay would repeat it: \
+                 write `wf.call(\"name\", …)` around a call, use `wf.start` or `wf.send_to` for a run, or move it into a step"
+            ))),
             Err(panic) => Poll::Ready(End::Paused(format!("it panicked: {}", text_of(&*panic)))),
         }
     }

@@ -52,8 +52,6 @@ pub(crate) enum Report {
     Signal(RunAddr, Signal),
     /// `None` marks a new attempt. The step goes on running.
     Progress(Option<(Value, usize)>, oneshot::Sender<Committed>),
-    /// The mark of a step with an input or in a saga, before its first attempt.
-    Announced,
     /// The function has dropped the operation.
     Withdrawn(Withdrawal),
 }
@@ -85,4 +83,4 @@ impl Report {
     }
 }
 
-const REPORT_BYTES: usize = 1_024;
+pub(crate) const REPORT_BYTES: usize = 1_024;

@@ -14,6 +14,8 @@ pub(crate) struct Scope {
     pub(crate) shields_sagas: bool,
     /// In an undo action, the operations that it reverses.
     pub(crate) undoes: Option<Vec<Uses>>,
+    /// The block of that action, if it is paired with operations.
+    pub(crate) paired_action: Option<u64>,
     /// The numbers of the bodies, pairs and undo actions around it.
     pub(crate) sagas: Vec<u64>,
 }
@@ -28,6 +30,7 @@ impl Scope {
         begin.is_cancellable &= !self.is_uncancellable;
         begin.sagas.clone_from(&self.sagas);
         begin.undoes.clone_from(&self.undoes);
+        begin.identity.action = self.paired_action;
     }
 
     pub(crate) fn is_undoing(&self) -> bool {

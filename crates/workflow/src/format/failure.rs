@@ -40,6 +40,9 @@ pub struct Failure {
     pub(crate) again: Again,
     #[serde(skip)]
     is_timeout: bool,
+    /// Of a step that has certainly had no effect. Like `source`, it is no part of the value.
+    #[serde(skip)]
+    is_refusal: bool,
     /// It is no part of the value: equality and `Debug` ignore it.
     #[serde(skip)]
     source: Option<Arc<Source>>,
@@ -78,6 +81,7 @@ impl Failure {
             cause: Cause::Error,
             again: Again::ByPolicy,
             is_timeout: false,
+            is_refusal: false,
             source: None,
         }
     }
@@ -89,10 +93,10 @@ impl Failure {
 
     /// A permanent failure of a step that has **certainly had no effect**, such as a declined card.
     ///
-    /// If its run is [resumed](crate::Run::resume), the step gets a new idempotency key, so that the provider does not repeat its
+    /// A saga does not undo that step. If its run is [resumed](crate::Run::resume), the step gets a new idempotency key, so that the provider does not repeat its
     /// stored answer. The step keeps its key after any other failure, and if it may have had an earlier attempt with that key.
     pub fn refused(message: impl fmt::Display) -> Self {
-        Self { again: Again::Refused, ..Self::new(message) }
+        Self { again: Again::Refused, is_refusal: true, ..Self::new(message) }
     }
 
     /// Retries the step after this delay, in place of its policy's. The attempt does not count towards pausing the run.
@@ -111,6 +115,14 @@ impl Failure {
     #[must_use]
     pub fn is_timeout(&self) -> bool {
         self.is_timeout
+    }
+
+    /// Whether a step was [refused](Self::refused), and has certainly had no effect.
+    ///
+    /// It is false if the step had an earlier attempt that failed or was lost, because that one may have taken effect.
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        self.is_refusal
     }
 
     /// Its text.
@@ -151,7 +163,11 @@ impl Failure {
 
     /// As it is read from the journal, so that the function cannot tell a replay from the first time.
     pub(crate) fn recorded(self) -> Self {
-        Self { again: Again::ByPolicy, is_timeout: false, source: None, ..self }
+        Self { again: Again::ByPolicy, is_timeout: false, is_refusal: false, source: None, ..self }
+    }
+
+    pub(crate) fn with_refusal(self, is_refusal: bool) -> Self {
+        Self { is_refusal, ..self }
     }
 
     pub(crate) fn caused_by(self, causes: Vec<ending::Cause>) -> Self {
@@ -177,7 +193,7 @@ impl Failure {
 
 impl PartialEq for Failure {
     fn eq(&self, other: &Self) -> bool {
-        let Self { message, cause, again, is_timeout, source: _ } = self;
+        let Self { message, cause, again, is_timeout, is_refusal: _, source: _ } = self;
         (message, cause, again, is_timeout) == (&other.message, &other.cause, &other.again, &other.is_timeout)
     }
 }
@@ -186,7 +202,7 @@ impl Eq for Failure {}
 
 impl fmt::Debug for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { message: _, cause, again, is_timeout, source: _ } = self;
+        let Self { message: _, cause, again, is_timeout, is_refusal: _, source: _ } = self;
         let mut fields = formatter.debug_struct("Failure");
         fields.field("message", &self.message()).field("cause", cause);
         fields.field("again", again).field("is_timeout", is_timeout).finish()

@@ -232,6 +232,15 @@ impl Entry {
             && self.result.as_ref().is_ok_and(|value| value.decode() == Ok(self.ended_ms))
     }
 
+    /// Whether it is a call whose reply says nothing but that it has succeeded.
+    pub(crate) fn is_unit_reply(&self) -> bool {
+        let replies = self.result.as_ref().ok().filter(|_| self.sort.calls_servers());
+        replies.is_some_and(|replies| {
+            matches!(replies.decode(), Ok(Ok::<(), ()>(())))
+                || matches!(replies.decode(), Ok(Ok::<Result<(), ()>, ()>(Ok(()))))
+        })
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.result.is_err() || self.is_refused()
     }

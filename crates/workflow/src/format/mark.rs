@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::concern::Concern;
 use crate::format::path::{Lengths, Path};
-use crate::format::rewind::Rewind;
+use crate::format::rewind::{Distances, Rewind};
 use crate::format::target::Target;
 
 /// It is empty in what release 0.1.3 has written.
@@ -21,10 +21,6 @@ pub(crate) struct Mark {
     /// For an entry that is no operation. The number is how far before it lies the entry that it refers to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) note: Option<(Note, usize)>,
-    /// How many of the journal's failures the function had taken before it, from the first one on and without a gap. It is zero
-    /// unless another build has recorded one of them.
-    #[serde(skip_serializing_if = "is_default")]
-    pub(crate) after_failures: usize,
     /// The operation was pending when an operator accepted a divergence.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_accepted: bool,
@@ -73,13 +69,24 @@ pub(crate) struct Mark {
     pub(crate) time: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) receiver: Option<Receiver>,
-    /// For a pending step in the body or an undo action of a saga, in a journal that announces those.
-    #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) is_saga_step: bool,
-    /// The place of the latest failure of another build's inserted operation that the function had taken. `after_failures` does not
-    /// count those.
+    /// For a signal that its kind does not declare, the build under which it has arrived.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) inserted_failure: Option<usize>,
+    pub(crate) undeclared_by: Option<String>,
+    /// Its build had reached all stored operations. Only a journal that an older release may have executed needs this.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_guarded: bool,
+    /// For a note that narrows the acceptance to which it refers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) omissions: Option<Box<Omissions>>,
+}
+
+/// The operations that a function leaves out after an acceptance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Omissions {
+    /// From the note of the acceptance.
+    pub(crate) recorded: Distances,
+    /// They had no entry then.
+    pub(crate) open: Vec<Uses>,
 }
 
 /// The run that gets a message, as `kind/key`.
@@ -137,9 +144,9 @@ impl Mark {
         Path::of(name, self.path.as_ref())
     }
 
-    /// Whether replays need it even after a deploy has removed its operation, or put a wait before that.
+    /// Whether replays need it while the function does not reach its operation.
     pub(crate) fn outlasts_deploys(&self) -> bool {
-        self.target.is_some() || self.is_saga_step
+        self.target.is_some() || !self.is_accepted
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -8,8 +8,9 @@ use std::time::Duration;
 use netkernel::BoxFuture;
 use serde::Serialize;
 
+use crate::execution::Execution;
 use crate::execution::perform::Options;
-use crate::execution::polling::{Asked, Polls};
+use crate::execution::polling::Asked;
 use crate::execution::retry::Retry;
 use crate::format::error::Error;
 use crate::format::failure::Failure;
@@ -30,7 +31,7 @@ pub struct Operation<'a, T> {
     /// Until the first poll.
     start: Option<Start<'a, T>>,
     running: Option<BoxFuture<'a, Result<T, Failure>>>,
-    polls: &'a Polls,
+    execution: &'a Execution,
     asked: Asked,
 }
 
@@ -38,24 +39,59 @@ type Start<'a, T> =
     Box<dyn FnOnce(Options, Option<Result<Target, Error>>) -> BoxFuture<'a, Result<T, Failure>> + Send + 'a>;
 
 impl<'a, T> Operation<'a, T> {
-    pub(crate) fn new(polls: &'a Polls, start: Start<'a, T>) -> Self {
+    pub(crate) fn new(execution: &'a Execution, start: Start<'a, T>) -> Self {
         Self {
             options: Options::default(),
             input: None,
             start: Some(start),
             running: None,
-            polls,
+            execution,
             asked: None,
         }
     }
 
     /// Records what it acts on, so that `show` displays that, and a replay with another input pauses the run.
     ///
-    /// Give one to each step in a loop: `wf.step("pay", …).input(&person)`. It costs a step one more commit. A deploy may add and remove
+    /// A step whose name repeats needs one: `wf.step("pay", …).input(&person)`. An undo action has that of its step. A deploy may add and remove
     /// fields. Another order of a list pauses the run if the name repeats or the result has an order, so pass a set as a set.
     /// For a call it takes the place of the keys.
     pub fn input<I: Serialize + ?Sized>(mut self, input: &I) -> Self {
-        self.input = Some(Target::input(None, input));
+        let policy = self.execution.lock().replay.policy();
+        self.input = Some(Target::input(policy, None, input));
+        self
+    }
+
+    /// Declares that the uses of this step differ only by their numbers, as in a poll or in the turns of an agent. It then needs no [input](Self::input).
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use workflow::{Failure, Workflow};
+    /// # async fn is_ready() -> Result<bool, Failure> { Ok(true) }
+    /// async fn export(wf: Workflow, (): ()) -> Result<(), Failure> {
+    ///     while !wf.step("poll", |_| is_ready()).repeated().await? {
+    ///         wf.sleep("pause", Duration::from_secs(60)).await?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn repeated(mut self) -> Self {
+        self.options.is_repeated = true;
+        self
+    }
+
+    /// Runs in flight execute it, even if they have passed its place. Without this or a [patch](crate::Workflow::patched), they pause.
+    ///
+    /// ```
+    /// # use workflow::{Failure, Workflow};
+    /// async fn order(wf: Workflow, (): ()) -> Result<(), Failure> {
+    ///     wf.step("audit", async |_| Ok(())).added().await?; // also for the orders that are charged already
+    ///     wf.step("charge", async |_| Ok(())).await
+    /// }
+    /// ```
+    ///
+    /// A run still pauses if its result keeps the function from a recorded operation. Remove this before you rename the operation.
+    pub fn added(mut self) -> Self {
+        self.options.is_added = true;
         self
     }
 
@@ -142,8 +178,8 @@ impl<T> Future for Operation<'_, T> {
     type Output = Result<T, Failure>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { options, input, start, running, polls, asked } = &mut *self;
-        if !polls.is_new_round(asked, context.waker()) {
+        let Self { options, input, start, running, execution, asked } = &mut *self;
+        if !execution.polls.is_new_round(asked, context.waker()) {
             return Poll::Pending;
         }
         let start = || start.take().expect("it begins once")(std::mem::take(options), input.take());

@@ -53,7 +53,7 @@ impl Workflow {
                 self.read(&name, recorded).await.map(convert)
             })
         };
-        Operation::new(&self.execution.polls, Box::new(start))
+        Operation::new(&self.execution, Box::new(start))
     }
 
     pub(super) fn transaction<C, U: 'static>(
@@ -116,11 +116,12 @@ impl Workflow {
     /// What a transaction acts on, from its keys with their messages.
     fn target_of_calls<'a>(&self, messages: &mut dyn Iterator<Item = (&'a str, &'a Tagged)>) -> Target {
         let system = self.execution.definition.store.system();
-        let as_json = |message: &Tagged| {
+        let json_text = |message: &Tagged| {
             let request = message.is::<JsonRequest>().then(|| system.decode::<JsonRequest>(&message.body))?;
-            serde_json::from_str(&request.ok()?.text).ok()
+            Some(request.ok()?.text)
         };
-        Target::calls(messages, as_json)
+        let policy = self.execution.lock().replay.policy();
+        Target::calls(policy, messages, json_text)
     }
 
     /// An operation that has only one thing to report.
@@ -145,13 +146,8 @@ impl Workflow {
         name: &str,
         recorded: Recorded,
     ) -> Result<T, Failure> {
-        let reason = match recorded?.decode_noting_order(self.execution.definition.store.system()) {
-            Ok((value, is_unordered)) => {
-                if is_unordered {
-                    self.execution.unordered.get_or_init(type_name::<T>);
-                }
-                return Ok(value);
-            }
+        let reason = match recorded?.decode_in(self.execution.definition.store.system()) {
+            Ok(value) => return Ok(value),
             Err(error) => format!("`{name}` is no `{}`: {error}", type_name::<T>()),
         };
         self.pause(reason).await
@@ -178,7 +174,7 @@ impl Workflow {
         let running =
             function(Self::new(Arc::clone(&self.execution)), self.read("the input", Ok(input)).await?);
         let fail = |failure: Failure| {
-            self.execution.lock().replay.trace.fail_function(&failure);
+            self.execution.lock().replay.fail_function(&failure);
             failure.recorded()
         };
         let output = self.execution.definition.encode(&running.await.map_err(fail)?, self.execution.form);

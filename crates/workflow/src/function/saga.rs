@@ -102,7 +102,7 @@ impl<'a> Saga<'a> {
     ///
     /// | `operation` | is undone |
     /// |---|---|
-    /// | a step or child | once it has begun, even if it fails or is dropped |
+    /// | a step or child | once it has begun, even if it fails or is dropped. But not a step that was [refused](Failure::refused) |
     /// | a call, a transaction, `start` or `send_to` | if it has committed, even if the function has not taken its result |
     /// | a block | if one of its operations is. A block without effects is undone if it has succeeded |
     ///
@@ -200,6 +200,7 @@ impl<'a> Saga<'a> {
 
         // An undo action may fail with the same text, and is no cause.
         let causes = execution.lock().replay.trace.causes_of(&failure);
+        execution.lock().replay.note_failure(&causes);
         running.is_undoing = true;
         self.abandon_running(number);
         let (undo, failed) = self.unwind(actions).await;
@@ -266,7 +267,6 @@ impl<'a> Saga<'a> {
 
     fn abandon_running(&self, number: u64) {
         let shared = &mut *self.execution.lock();
-        shared.replay.note_failed_saga();
         for id in shared.replay.abandon_running(number) {
             shared.reports.push_back((id, Report::Withdrawn(Withdrawal::Cancel)));
             self.execution.flush(shared);
@@ -278,7 +278,8 @@ impl<'a> Saga<'a> {
         let execution = self.execution;
         let all = execution.lock().replay.open_block(Role::Undo);
         let mut failed = Vec::new();
-        for DueAction { action: UndoAction { prefix, future, .. }, reversed, .. } in actions.into_iter().rev()
+        for DueAction { action: UndoAction { prefix, future, subject, .. }, reversed, .. } in
+            actions.into_iter().rev()
         {
             let number = execution.lock().replay.open_block(Role::Undo);
             execution.lock().replay.trace.begin_action(number);
@@ -292,6 +293,7 @@ impl<'a> Saga<'a> {
                 scope.is_uncancellable = true;
                 scope.shields_sagas = true;
                 scope.undoes = Some(marked);
+                scope.paired_action = subject.is_paired().then_some(number);
                 scope.sagas.extend([all, number]);
             };
             match within(execution, undoing, future).await {

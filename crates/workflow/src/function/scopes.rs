@@ -9,14 +9,21 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use serde::Serialize;
 
 use crate::execution::Execution;
 use crate::execution::polling::locked;
+use crate::execution::report::Report;
 use crate::execution::scope::Scope;
+use crate::format::error::Error;
 use crate::format::failure::Failure;
+use crate::format::journal::Sort;
 use crate::format::path::Segment;
+use crate::format::payload::Payload;
+use crate::format::policy::Policy;
+use crate::format::target::Target;
 use crate::function::Workflow;
-use crate::replay::WAITS_MAX;
+use crate::replay::{Begin, WAITS_MAX};
 
 impl Workflow {
     /// Puts `name/` before the names of the operations in `body`, so that each item of a loop has its own. Signals keep their names.
@@ -50,13 +57,13 @@ impl Workflow {
     /// ```
     ///
     /// Each item has a [scope](Self::scope) such as `photos[17]`, or `photos#2[17]` in the second `map` of that name. So the items
-    /// must come in the same order in every replay. With more than a few operations for each of 10,000 items, give each a
+    /// must come in the same order in every replay. The run records their hashes as `photos[]`, and pauses if they differ. With more than a few operations for each of 10,000 items, give each a
     /// [child](Self::child), because the journal is limited.
     ///
     /// # Errors
     ///
     /// The first failure of `body`. No further item begins then, and those that have begun end first. To go on, return it as a value.
-    pub fn map<I, T, F>(
+    pub fn map<I: Serialize, T, F>(
         &self,
         name: impl Into<String>,
         items: impl IntoIterator<Item = I>,
@@ -71,7 +78,7 @@ impl Workflow {
         self.run_items(name, numbering, items.into_iter(), at_once, body)
     }
 
-    async fn run_items<I, T, F: Future<Output = Result<T, Failure>>>(
+    async fn run_items<I: Serialize, T, F: Future<Output = Result<T, Failure>>>(
         &self,
         name: String,
         numbering: Numbering,
@@ -86,7 +93,16 @@ impl Workflow {
             1 => name,
             number => format!("{name}#{number}"),
         };
-        let names_nest = execution.lock().replay.policy().names_nest;
+        let policy = execution.lock().replay.policy();
+        let Policy { names_nest, identifies_items, .. } = policy;
+        let mut recorded = Vec::new();
+        // A replay skips a step.
+        if identifies_items && !execution.is_in_step.load(Ordering::Relaxed) {
+            recorded.extend(items.by_ref().take(ITEMS_MAX));
+            let target = Target::input(policy, None, &recorded);
+            self.record_items(&name, target).await?;
+        }
+        let mut items = recorded.into_iter().chain(items);
         let (mut running, mut results, mut failure) = (FuturesUnordered::new(), Vec::new(), None);
         let mut causes = Vec::new();
         loop {
@@ -115,6 +131,13 @@ impl Workflow {
             Some(first) => Err(execution.lock().replay.trace.blame(first, causes)),
             None => Ok(results.into_iter().flatten().collect()),
         }
+    }
+
+    /// The names of a map's items are numbers, so only this shows that a replay has other items, or another order.
+    async fn record_items(&self, map: &str, items: Result<Target, Error>) -> Result<(), Failure> {
+        let target = self.or_pause(items, || format!("the items of `{map}` cannot be recorded")).await;
+        let begin = Begin { target: Some(target), ..Begin::new(format!("{map}[]"), Sort::Value) };
+        self.simple(begin, |_| Report::Done(Ok(Payload::unit()))).await
     }
 
     /// Runs `body` so that a [cancellation](crate::Run::cancel) fails none of its operations.
@@ -272,3 +295,6 @@ fn enter<T>(execution: &Execution, scope: &mut Scope, run: impl FnOnce() -> T) -
     std::mem::swap(&mut *locked(&execution.scope), scope);
     output
 }
+
+/// No journal has room for more items, and an iterator may have no end.
+const ITEMS_MAX: usize = 1 << 20;

@@ -32,23 +32,18 @@ impl Replay {
         let waits = self.waits.values().filter(|wait| wait.is_open() && wait.is_cancellable);
         let ids = waits.map(|wait| &wait.id).filter(|id| is_first || (id.policy.cancellation_stays && stays));
         let must_end_itself = |stored: &Pending| stored.is_cancelling() || stored.is_sent();
-        // An acceptance ends the checks, and the function may still be on its way to the recorded operations.
-        let is_spared = |id| self.precedes_unreached(id, self.history.input());
+        let is_added = |id: &Id| self.guard.is_catching_up && self.waits[&id.name].is_added;
+        let is_spared = |id| self.is_inserted(id) || is_added(id);
         ids.filter(|id| !is_spared(id) && !self.stored(id).is_some_and(must_end_itself)).cloned().collect()
     }
 
     /// Whether a deploy may have put this operation before a recorded one or a running child. If it were cancelled, the function would
     /// abandon those. A wait does not count, because it may never end.
     pub(crate) fn is_inserted(&self, id: &Id) -> bool {
-        self.precedes_unreached(id, self.history.accepted())
-    }
-
-    /// The entries up to the place `ignored` do not count.
-    fn precedes_unreached(&self, id: &Id, ignored: usize) -> bool {
         if id.sort.only_waits() || !self.rules.keep(Rule::SpareInserted) {
             return false;
         }
-        let later = self.history.entries().iter().enumerate().skip(self.cursor.frontier.max(ignored) + 1);
+        let later = self.history.entries().iter().enumerate().skip(self.cursor.frontier + 1);
         let later = later.filter(|(place, entry)| !self.history.is_displaced(Some(*place), entry.began_ms));
         let mut later = later.map(|(_, entry)| entry).take_while(|entry| !entry.is_cancellation());
         let mut children =

@@ -17,16 +17,12 @@ pub(super) enum Difference {
     TargetAfterResume(Change, Remedy),
     /// The same build began an operation before.
     MissedOperation { skipped: String },
+    /// Another build has begun it. `instead` is a new operation for which the function waits.
+    ChangedPath { skipped: String, instead: Option<String> },
     /// The function has passed the place of a patch without asking for it, and may have taken the other branch.
     LostPatch { patch: String, skipped: String },
-    /// A failure keeps the function from an effect of another build. `failed` is `None` for a saga.
-    EarlyFailure { failed: Option<String>, skipped: String },
-    /// The function has returned before an effect of another build.
-    EarlyEnd { skipped: String },
-    /// The function no longer meets a failure after which another build has begun an effect.
-    LostFailure { skipped: String },
-    /// It has succeeded, and has skipped only unfinished attempts.
-    AbandonedAttempt { skipped: String },
+    /// The function may leave an effect out, but a later failure may be the cause. `failed` is `None` if the function has created that.
+    SkippedByFailure { failed: Option<String>, skipped: String },
     /// A signal does not fit its wait, and another build has gone on from it.
     UnreadableSignal { name: String, reason: String },
     /// The function has taken a result, and has not come to the undo action that has reversed it.
@@ -93,15 +89,18 @@ impl Difference {
                 Change { mismatch: Mismatch::Target, .. } => (PauseAndBlame, PauseAndBlame),
             },
             Self::MissedOperation { .. } | Self::BypassedEffect { .. } => (PauseAndBlame, Warn),
-            Self::EarlyFailure { .. } | Self::EarlyEnd { .. } | Self::LostFailure { .. } => (Pause, Warn),
+            Self::ChangedPath { .. } | Self::SkippedByFailure { .. } => (Pause, Warn),
             Self::LostPatch { .. } | Self::UnreadableSignal { .. } => (Pause, Pause),
             Self::TargetAfterResume(..) | Self::StaleDeadline { .. } | Self::BypassedUndo { .. } => {
                 (PauseAndAsk, PauseAndAsk)
             }
-            // Deploys often remove a step because it keeps failing.
-            Self::AbandonedAttempt { .. } => (Warn, Warn),
         };
         if policy.pauses_on_divergence { strict } else { lenient }
+    }
+
+    /// Whether an added operation may explain it.
+    pub(super) fn is_of_deploy(&self) -> bool {
+        matches!(self, Self::ChangedPath { .. } | Self::LostPatch { .. })
     }
 
     /// What an operator accepts with it.
@@ -115,10 +114,8 @@ impl Difference {
             Self::BypassedUndo { undo, nth, .. } => Concern::BypassedUndo { name: undo.clone(), nth: *nth },
             Self::MissedOperation { .. }
             | Self::LostPatch { .. }
-            | Self::EarlyFailure { .. }
-            | Self::EarlyEnd { .. }
-            | Self::LostFailure { .. }
-            | Self::AbandonedAttempt { .. }
+            | Self::ChangedPath { .. }
+            | Self::SkippedByFailure { .. }
             | Self::UnreadableSignal { .. }
             | Self::BypassedEffect { .. } => Concern::Path,
         }
@@ -160,18 +157,13 @@ impl fmt::Display for Difference {
             Self::LostPatch { patch, skipped } => format!(
                 "this build lacks the `{patch}`, and has not reached `{skipped}` after it: deploy one that has the patch"
             ),
-            Self::EarlyFailure { failed, skipped } => format!(
-                "{} has failed before the recorded `{skipped}` was reached, which would not be compensated: {ROLL_BACK}",
-                failed.as_ref().map_or_else(|| "a saga".to_owned(), |name| format!("`{name}`"))
+            Self::ChangedPath { skipped, instead } => format!(
+                "this build {}has not reached `{skipped}`, which another build began: roll back, declare the change with `wf.patched`, `wf.renamed` or `.added()`, or accept it",
+                instead.as_ref().map_or_else(String::new, |name| format!("begins `{name}`, and "))
             ),
-            Self::EarlyEnd { skipped } => format!(
-                "it has ended before the recorded `{skipped}` was reached, which would not be compensated: {ROLL_BACK}"
-            ),
-            Self::LostFailure { skipped } => format!(
-                "this build has not reached `{skipped}`, which followed a failure and may have undone earlier operations: {ROLL_BACK}"
-            ),
-            Self::AbandonedAttempt { skipped } => format!(
-                "it has ended without `{skipped}`, which another build had begun: an attempt may have had its effect"
+            Self::SkippedByFailure { failed, skipped } => format!(
+                "{} has failed before `{skipped}` was reached, which would not be compensated: undo that by hand if need be, and accept",
+                failed.as_ref().map_or_else(|| "the function".to_owned(), |name| format!("`{name}`"))
             ),
             Self::UnreadableSignal { name, reason } => {
                 format!("the signal `{name}`, which another build has read, {reason}")

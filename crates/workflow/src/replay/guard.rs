@@ -6,6 +6,7 @@ use super::difference::{Change, Difference, Remedy, Response};
 use super::rules::Rule;
 use super::{End, Replay};
 use crate::format::concern::Concern;
+use crate::format::ending::Cause;
 use crate::format::journal::Id;
 use crate::format::mark::{Mark, Note};
 use crate::format::payload::Payload;
@@ -33,6 +34,8 @@ pub(super) struct Guard {
     pub(super) has_caught_up: bool,
     /// It has begun all operations that earlier executions have stored, so no check can fail any more.
     pub(super) has_reached_all: bool,
+    /// It waits for an added operation, and has yet to reach stored ones. No other new operation runs meanwhile.
+    pub(super) is_catching_up: bool,
 }
 
 impl Guard {
@@ -65,11 +68,10 @@ impl Replay {
         true
     }
 
-    /// A saga is about to undo its work. It may have failed for a value, of which the journal knows nothing.
-    pub(crate) fn note_failed_saga(&mut self) {
-        let entry = &self.history.entries()[self.cursor.latest];
-        if entry.result.is_ok() {
-            self.cursor.fork_at(entry, self.cursor.latest);
+    /// The function or a saga has returned a failure with these causes. The journal knows nothing of one that the function has created.
+    pub(crate) fn note_failure(&mut self, causes: &[Cause]) {
+        if causes.contains(&Cause::Function) {
+            self.cursor.failure = Some(self.cursor.latest);
         }
     }
 
@@ -103,7 +105,7 @@ impl Replay {
         if let Some(deferred) = self.guard.deferred_mismatches.remove(&id.name) {
             self.enforce(&deferred);
         }
-        let Some(difference) = self.changed_target(id) else { return };
+        let Some(difference) = self.changed_target(id).or_else(|| self.moved_arguments(id)) else { return };
         if let Difference::Target(change) = &difference {
             let in_loop = Difference::Target(Change { is_in_loop: true, ..change.clone() });
             if in_loop.response(self.setup.policy) != difference.response(self.setup.policy) {
@@ -114,7 +116,12 @@ impl Replay {
     }
 
     fn changed_target(&self, id: &Id) -> Option<Difference> {
-        let new = id.mark.target.as_ref().filter(|_| self.rules.keep(Rule::SameTarget))?;
+        let new = id.mark.target.as_ref();
+        // Without its input, a step could take the result of another use that a deploy has removed.
+        let needs_input = id.sort.runs_work() && id.policy.identifies_items;
+        if (new.is_none() && !needs_input) || !self.rules.keep(Rule::SameTarget) {
+            return None;
+        }
         let voided = || id.past.voided.filter(|_| self.stored(id).is_none());
         let place = self.history.result(&id.name, id.nth).or_else(voided);
         let (place, mark, result, is_displaced) =
@@ -139,9 +146,10 @@ impl Replay {
         let follows_new_result = place.is_some_and(|place| {
             self.history.resumes_before(place) < self.history.resumes_before(self.cursor.latest)
         });
-        let mismatch = match old.mismatch(new, is_own, result) {
-            None if follows_new_result && old.has_other_arguments(new) => Mismatch::Arguments,
-            mismatch => mismatch?,
+        let mismatch = match new.map(|new| (new, old.mismatch(new, is_own, result))) {
+            None => Mismatch::Target,
+            Some((new, None)) if follows_new_result && old.has_other_arguments(new) => Mismatch::Arguments,
+            Some((_, mismatch)) => mismatch?,
         };
         if self.is_target_accepted(id, place, mark) {
             return None;
@@ -155,9 +163,10 @@ impl Replay {
             sort: id.sort,
             mismatch,
             is_own,
-            is_in_loop: id.nth > 0,
+            // The only value with a target has the items of a map.
+            is_in_loop: id.nth > 0 || id.sort.is_local_value(),
             old: old.text.clone(),
-            new: new.text.clone(),
+            new: new.map_or_else(|| "no input".to_owned(), |new| new.text.clone()),
         };
         Some(match follows_new_result || (is_before_resume && mismatch != Mismatch::Unverified) {
             true if !is_divergence => Difference::TargetAfterResume(change, self.remedy(id)),
@@ -204,16 +213,12 @@ impl Replay {
         if matches!(self.end(), Some(End::Paused(_))) {
             return;
         }
-        if !self.guard.has_caught_up {
-            self.guard.has_reached_all = self.has_reached_all();
-        }
+        self.guard.has_reached_all = self.guard.has_reached_all || self.has_reached_all();
         self.guard.has_caught_up = true;
-        if self.guard.diverged.is_some() && self.unchecked_effects().is_empty() {
+        if self.guard.diverged.is_some() && !self.guard.is_catching_up && self.unchecked_effects().is_empty()
+        {
             self.guard.diverged = None;
         }
-        self.cursor.fork = None;
-        self.cursor.inserted_fork = None;
-        self.cursor.failed_effects.clear();
     }
 
     pub(super) fn enforce(&mut self, difference: &Difference) {
@@ -232,16 +237,5 @@ impl Replay {
         }
         self.guard.concern = Some(concern);
         self.stop(End::Paused(reason));
-    }
-
-    /// A new value for [`Setup::reconciled`](super::Setup::reconciled), if there is one.
-    pub(crate) fn reconcile(&mut self) -> Option<usize> {
-        let inserted = self.history.inserted();
-        let has_got_there = self.guard.has_caught_up && !matches!(self.end(), Some(End::Paused(_)));
-        if inserted <= self.setup.reconciled || !has_got_there || !self.history.has_reached_failures() {
-            return None;
-        }
-        self.setup.reconciled = inserted;
-        inserted
     }
 }

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+use super::comparison::Stored;
+use super::items::Repetition;
 use crate::format::concern::Concern;
 use crate::format::journal::{Entry, Past};
-use crate::format::mark::{Note, Uses};
+use crate::format::mark::{Note, Omissions, Uses};
 use crate::format::rewind::{Resume, Rewind};
 
 /// A *place* is an index into its entries.
@@ -23,11 +25,10 @@ pub(crate) struct History {
     patches: BTreeMap<String, Patch>,
     /// The place of the latest note that accepts another path, or else of the input.
     accepted: usize,
-    /// Likewise for a second cancellation or a resume.
+    /// The names and numbers of the operations that it covers, once a replay has noted them.
+    omissions: Option<BTreeSet<(String, u64)>>,
+    /// The place of the latest note of a second cancellation or a resume, or else of the input.
     cancelled_again: usize,
-    /// The place of the latest inserted operation, and those of the other operations that have failed.
-    inserted: Option<usize>,
-    failures: Vec<usize>,
     /// The places of the notes of its resumes.
     resumes: Vec<usize>,
     /// Those of the resumes that have voided something.
@@ -50,6 +51,7 @@ struct Name {
     pasts: BTreeMap<u64, Past>,
     /// The steps that were dropped, and have kept their idempotency keys. Each has the last place before its resume.
     dropped: BTreeMap<u64, (usize, Entry)>,
+    repetition: Repetition,
 }
 
 /// The part of a journal from the first entry that a resume has voided up to its note. A replay passes it in another order.
@@ -80,11 +82,6 @@ impl History {
             }
             None => {
                 self.name(&entry.name).results.entry(entry.nth).or_insert(place);
-                if entry.is_inserted {
-                    self.inserted = Some(place);
-                } else if entry.result.is_err() {
-                    self.failures.push(place);
-                }
             }
         }
         self.bytes += entry.bytes();
@@ -104,12 +101,18 @@ impl History {
                     self.remove_signal(signal);
                 }
             }
-            Note::Accepted => {
-                self.acceptances.push(place);
-                if entry.accepts_path() {
-                    self.accepted = place;
+            Note::Accepted => match &entry.mark.omissions {
+                // An operator may have accepted more since the replay wrote it.
+                Some(omissions) if about == Some(self.accepted) => self.narrow(omissions),
+                Some(_) => {}
+                None => {
+                    self.acceptances.push(place);
+                    if entry.accepts_path() {
+                        self.accepted = place;
+                        self.omissions = None;
+                    }
                 }
-            }
+            },
             Note::CancelledAgain => self.cancelled_again = place,
             Note::Resumed => {
                 if let Some(rewind) = &entry.mark.rewind {
@@ -118,6 +121,12 @@ impl History {
                 }
             }
         }
+    }
+
+    fn narrow(&mut self, Omissions { recorded, open }: &Omissions) {
+        let recorded = recorded.places(self.accepted).map(|place| &self.entries[place]);
+        let recorded = recorded.map(|entry| (entry.name.clone(), entry.nth));
+        self.omissions = Some(recorded.chain(open.iter().map(|one| (one.name.clone(), one.from))).collect());
     }
 
     fn rewind(&mut self, Rewind { voided, renewed, unrecorded, inputs, .. }: &Rewind) {
@@ -158,7 +167,6 @@ impl History {
     fn add_gap(&mut self, voided: BTreeSet<usize>, resumed_ms: u64) {
         let earliest_ms = voided.iter().map(|place| self.entries[*place].ended_ms).min();
         let Some((&first, earliest_ms)) = voided.first().zip(earliest_ms) else { return };
-        self.failures.retain(|place| *place < first);
         self.gaps.push(Gap { voided, places: first..self.entries.len(), times_ms: earliest_ms..resumed_ms });
     }
 
@@ -178,8 +186,7 @@ impl History {
         self.acceptances.clear();
         self.kept_undos.clear();
         self.patches.clear();
-        self.failures.clear();
-        self.inserted = None;
+        self.omissions = None;
         self.input = self.entries.len();
         self.accepted = self.input;
         self.cancelled_again = self.input;
@@ -217,9 +224,25 @@ impl History {
         self.input
     }
 
-    /// The function need not reach the entries up to this place.
+    pub(super) fn repetition(&mut self, name: &str) -> &mut Repetition {
+        &mut self.names.get_mut(name).expect("it has a number").repetition
+    }
+
     pub(super) fn accepted(&self) -> usize {
         self.accepted
+    }
+
+    pub(super) fn omissions(&self) -> Option<&BTreeSet<(String, u64)>> {
+        self.omissions.as_ref()
+    }
+
+    /// Whether an operator has accepted that the function leaves this operation out.
+    pub(super) fn accepts(&self, stored: &Stored<'_>) -> bool {
+        match &self.omissions {
+            Some(omissions) => omissions.contains(&(stored.name.to_owned(), stored.nth)),
+            None if self.accepted == self.input => false,
+            None => stored.mark.is_accepted || stored.place.is_some_and(|place| place < self.accepted),
+        }
     }
 
     /// The acceptances with their places. One without a concern fits any.
@@ -354,27 +377,6 @@ impl History {
 
     pub(crate) fn is_reached(&self, name: &str, nth: u64) -> bool {
         self.names.get(name).is_some_and(|name| name.begun > nth)
-    }
-
-    pub(super) fn inserted(&self) -> Option<usize> {
-        self.inserted
-    }
-
-    /// How many failures precede the one at this place. Those of inserted operations do not count.
-    pub(super) fn rank_of_failure(&self, place: usize) -> Option<usize> {
-        self.failures.binary_search(&place).ok()
-    }
-
-    /// The places of the failures of these ranks.
-    pub(super) fn failures(&self, ranks: Range<usize>) -> &[usize] {
-        self.failures.get(ranks).unwrap_or_default()
-    }
-
-    pub(super) fn has_reached_failures(&self) -> bool {
-        self.failures
-            .iter()
-            .map(|place| &self.entries[*place])
-            .all(|entry| self.is_reached(&entry.name, entry.nth))
     }
 
     /// How many operations of each name the function has begun.

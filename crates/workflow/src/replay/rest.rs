@@ -31,17 +31,25 @@ impl Replay {
         }
         // With no operation waiting, nothing could run.
         if self.is_replaying() && self.waiting().next().is_some() {
-            let difference = self.difference(None);
+            let mut difference = self.difference(None);
+            self.guard.is_catching_up =
+                self.awaits_added() && difference.take_if(|difference| difference.is_of_deploy()).is_some();
             if difference.is_some() && self.phase != Phase::Overdue {
                 return Rest::MaybeDiverged;
             }
             self.finish_check(difference);
+            self.narrow_acceptance();
         }
         if let Some(end) = self.end() {
             return Rest::Stopped(end.clone());
         }
         self.phase = Phase::Settled;
         Rest::Settled
+    }
+
+    /// Whether the function waits for an operation that runs in flight shall execute.
+    pub(crate) fn awaits_added(&self) -> bool {
+        self.waits.values().any(|wait| wait.is_added && wait.is_open())
     }
 
     /// The function has stayed at rest since it [seemed to diverge](Rest::MaybeDiverged).
@@ -126,15 +134,25 @@ impl Replay {
     /// Lets the operations run that may, and returns their wakers.
     pub(crate) fn allow(&mut self) -> Vec<Waker> {
         assert!(self.is_settled(), "no operation runs while another can complete");
-        if self.awaits_cancelled() || (!self.notes.is_empty() && self.rules.keep(Rule::NoteBeforeRun)) {
+        if self.awaits_cancelled() {
             return Vec::new();
         }
+        let awaits_note = !self.notes.is_empty() && self.rules.keep(Rule::NoteBeforeRun);
         let (cancelled, mut wakers) = (self.to_cancel(), Vec::new());
         let is_cancelled = |wait: &Wait| cancelled.binary_search_by(|id| id.name.cmp(&wait.id.name)).is_ok();
+        let is_catching_up = self.guard.is_catching_up && self.rules.keep(Rule::HoldBehindAdded);
         for wait in self.waits.values_mut().filter(|wait| !is_cancelled(wait)) {
             let is_parked = wait.is_parked(&self.pending);
             wait.id.past.is_inherited &= !is_parked;
-            if wait.stage == Stage::Undecided && !is_parked {
+            let is_due = wait.stage == Stage::Undecided
+                && !is_parked
+                && !(is_catching_up && wait.needs_caught_up_run(&self.pending));
+            if is_due && wait.must_be_stored(&self.pending) && self.rules.keep(Rule::StoreBeforeRun) {
+                wait.stage = Stage::Announcing;
+                self.announcements.push_back(wait.id.name.clone());
+            } else if awaits_note {
+                continue;
+            } else if is_due {
                 let waits_for_commit =
                     self.rules.keep(Rule::CommitBeforeRun) && !wait.only_reports(&self.pending);
                 wait.stage = Stage::Gated(if waits_for_commit { self.turns } else { 0 });
@@ -160,6 +178,7 @@ impl Replay {
         let awaits_cancelled = self.awaits_cancelled();
         let is_passive = |wait: &Wait| match wait.stage {
             Stage::Undecided | Stage::Gated(_) if awaits_cancelled => true,
+            Stage::Undecided if self.guard.is_catching_up && wait.needs_caught_up_run(&self.pending) => true,
             Stage::Undecided => wait.is_parked(&self.pending),
             // An operation is still allowed at rest only if nobody polls it.
             stage => matches!(stage, Stage::Unwatched | Stage::Shelved | Stage::Allowed),

@@ -1,7 +1,7 @@
 //! The checks for the operations that a resume has [displaced](super::History::is_displaced). All others are checked as in any run.
 //!
 //! A replay comes to a displaced effect only after it has repeated something, and a new result may lead it elsewhere. So two checks
-//! replace the rule that a build reaches all its operations:
+//! replace the rule that the function reaches all stored operations:
 //!
 //! - A copy of the function replays the journal as it was before the resume. There the rule holds.
 //! - While the repeated operations succeed as they did before, the function begins no new effect in place of a kept one.
@@ -9,7 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Replay;
+use super::comparison::Stored;
 use super::difference::Difference;
+use super::left_out::Passed;
 use crate::format::concern::Concern;
 use crate::format::journal::{Entry, Id};
 use crate::format::mark::{Note, Uses};
@@ -25,6 +27,8 @@ pub(super) struct Displaced {
     unreached: BTreeSet<usize>,
     /// Those of them that are kept, until the function takes a result that is no repetition.
     expected: BTreeSet<usize>,
+    /// Those of them that a run of an earlier release may have passed.
+    passed: BTreeSet<usize>,
     /// By the place of each resume's note, the entries that it has voided, without the successes that were repeated.
     unrepeated: BTreeMap<usize, BTreeSet<usize>>,
     /// Copies of the function have replayed the earlier journals.
@@ -36,17 +40,23 @@ impl Displaced {
         let history = &replay.history;
         let unrepeated = history.gaps().iter().map(|gap| (gap.places.end, gap.voided.clone())).collect();
         let mut displaced = Self { unrepeated, ..Self::default() };
+        if history.gaps().is_empty() {
+            return displaced;
+        }
+        let passed = Passed::of(replay, history.recorded().map(Stored::recorded));
         for (place, entry) in history.recorded().take_while(|(place, _)| history.is_before_resume(*place)) {
             if !history.is_displaced(Some(place), entry.began_ms) {
                 continue;
             }
             displaced.places.entry((entry.name.clone(), entry.nth)).or_default().push(place);
             let is_renewed = history.is_renewed(place);
-            let is_accepted = place < history.accepted() || entry.mark.is_accepted;
+            let stored = Stored::recorded((place, entry));
+            let is_accepted = history.accepts(&stored);
             if is_renewed || is_accepted || !entry.may_have_effect() || entry.mark.undoes.is_some() {
                 continue;
             }
             displaced.unreached.insert(place);
+            displaced.passed.extend(passed.covers(&stored).then_some(place));
             if !entry.has_failed() && history.result(&entry.name, entry.nth) == Some(place) {
                 displaced.expected.insert(place);
             }
@@ -122,11 +132,15 @@ impl Replay {
                     instead: instead.name.clone(),
                 });
             }
-            // Another build may omit it, but not for lack of a patch.
-            let (patch, _) = self.history.patches().iter().find(|(name, patch)| {
+            let lost = self.history.patches().iter().find(|(name, patch)| {
                 patch.answer && patch.asked < place && !self.guard.patches.contains_key(*name)
-            })?;
-            Some(Difference::LostPatch { patch: patch.clone(), skipped: skipped.name.clone() })
+            });
+            match lost {
+                Some((patch, _)) => {
+                    Some(Difference::LostPatch { patch: patch.clone(), skipped: skipped.name.clone() })
+                }
+                None => (!self.displaced.passed.contains(&place)).then(|| self.changed_path(&skipped.name)),
+            }
         })
     }
 
@@ -168,7 +182,7 @@ impl Replay {
         })
     }
 
-    /// The unreached effects of this build, by the place of the first resume after them.
+    /// The unreached effects, by the place of the first resume after them.
     pub(crate) fn unchecked_effects(&self) -> BTreeMap<usize, Vec<usize>> {
         let mut effects = BTreeMap::<_, Vec<_>>::new();
         let entries = self.history.entries();
@@ -178,7 +192,8 @@ impl Replay {
             // A child or a sent call may end after a resume, although the function no longer begins it.
             let has_outlasted_resume =
                 earlier.last().is_some_and(|note| entry.began_ms < entries[*note].ended_ms);
-            if self.is_own(&entry.mark) && !has_outlasted_resume {
+            let is_passed = self.displaced.passed.contains(place) && !self.is_own(&entry.mark);
+            if !is_passed && !has_outlasted_resume {
                 effects.entry(later[0]).or_default().push(*place);
             }
         }
@@ -201,8 +216,13 @@ impl Replay {
     /// `missed` is one of the [`unchecked_effects`](Self::unchecked_effects) that a copy has not reached either.
     pub(crate) fn finish_check_before_resumes(&mut self, missed: Option<usize>) {
         self.displaced.is_checked = true;
-        match missed.map(|place| self.history.entries()[place].name.clone()) {
-            Some(skipped) => self.enforce(&Difference::MissedOperation { skipped }),
+        match missed.map(|place| &self.history.entries()[place]) {
+            Some(entry) if self.is_own(&entry.mark) => {
+                self.enforce(&Difference::MissedOperation { skipped: entry.name.clone() });
+            }
+            Some(entry) => {
+                self.enforce(&Difference::ChangedPath { skipped: entry.name.clone(), instead: None })
+            }
             None if self.guard.has_caught_up && self.end().is_none() => self.guard.diverged = None,
             None => {}
         }

@@ -18,16 +18,18 @@ pub(super) enum Rule {
     NumberAtRest,
     /// An operation gets no result that was recorded for another key or input.
     SameTarget,
-    /// A step's input is committed before its first attempt. So is the mark of any step of a saga.
-    InputBeforeRun,
-    /// A build reaches every operation that it has begun before.
-    ReachOwnOperations,
-    /// No operation follows a failure that keeps the function from the effects of another build.
-    NoInsertedFailure,
-    /// The function does not return before those effects either.
-    NoEarlyEnd,
-    /// A build without a patch does not take the other branch.
-    KeepPatches,
+    /// A step is stored before its first attempt.
+    StoreBeforeRun,
+    /// The function reaches every stored operation before it begins a new one, or ends.
+    ReachOperations,
+    /// Only an added operation runs while stored ones are unreached.
+    HoldBehindAdded,
+    /// An acceptance covers only the operations that the function then leaves out.
+    NarrowAcceptance,
+    /// It does not cover an effect from which a later failure keeps the function.
+    NoSkippedCompensation,
+    /// A step's name repeats only with an input.
+    IdentifyItems,
     /// No operation acts on a decision that could be lost.
     NoteBeforeRun,
     /// A signal of another type does not reach the function.

@@ -255,10 +255,6 @@ impl Trace {
         (held, beside)
     }
 
-    pub(crate) fn fail_function(&mut self, failure: &Failure) {
-        self.causes = self.causes_of(failure);
-    }
-
     pub(crate) fn complete_saga(&mut self, body: Block) {
         if self.failed_round > body.round {
             self.sagas.push((body, Vec::new(), Vec::new()));
@@ -315,10 +311,23 @@ impl Replay {
         if is_own_refusal && !has_source() { trace.blame_last_result(failure) } else { failure }
     }
 
+    pub(crate) fn fail_function(&mut self, failure: &Failure) {
+        let causes = self.trace.causes_of(failure);
+        self.note_failure(&causes);
+        self.trace.causes = causes;
+    }
+
     /// A step or child may take effect and still fail. Any other effect commits together with its entry.
     pub(crate) fn may_have_effect(&self, member: &Member) -> bool {
         let entry = self.history.result(&member.name, member.nth).map(|place| &self.history.entries()[place]);
-        member.sort.has_effect_before_entry() || entry.is_some_and(Entry::may_have_effect)
+        (member.sort.has_effect_before_entry() && !self.needs_no_undo(&member.name, member.nth))
+            || entry.is_some_and(Entry::may_have_effect)
+    }
+
+    /// Whether this step was refused. An older journal keeps the undo action that it may have begun for it.
+    pub(crate) fn needs_no_undo(&self, name: &str, nth: u64) -> bool {
+        let entry = self.history.result(name, nth).map(|place| &self.history.entries()[place]);
+        self.setup.policy.skips_undo_of_refusals && entry.is_some_and(|entry| entry.mark.is_refused)
     }
 
     /// Whether the function still keeps this operation.

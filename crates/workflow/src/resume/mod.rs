@@ -2,7 +2,7 @@
 //!
 //! `facts` reads what is recorded. From that, `rewind` finds what is cut, `failures` what is retried, and `compensation` what was undone. Then
 //! [`Planner::row`] gives each entry its fate, with `signals`, `values` and `messages` for the rows of those sorts.
-//! `races` checks the branches that lose again, and `output` writes the plan.
+//! `races` checks the branches that lose again, `stale` the kept steps, and `output` writes the plan.
 //! Wherever a fact is lacking, the error is a question that names its answers.
 //!
 //! The journal does not show how results flow through the function. So the replay checks the plan: see `replay::resumed`.
@@ -16,6 +16,7 @@ mod output;
 mod races;
 mod rewind;
 mod signals;
+mod stale;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,6 +137,7 @@ pub(crate) fn plan(facts: &Facts<'_>, stop: Stop<'_>, typed: &Resume, now_ms: u6
     planner.check_stranded()?;
     planner.check_deadlines()?;
     planner.check_old_times()?;
+    planner.check_stale_steps()?;
     Ok(planner.finish(typed))
 }
 

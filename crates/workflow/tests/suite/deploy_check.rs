@@ -23,7 +23,7 @@ async fn order(wf: Workflow, ran: Ran, change: u64, is_new: bool) -> Outcome {
         4 => drop(ran.step(&wf, "pay").await?),
         5 => drop(ran.step(&wf, wf.renamed("charge", "pay")).input("ada").await?),
         6 => drop(ran.step(&wf, "charge").input("bob").await?),
-        7 => drop(wf.step("charge", async |_| Ok::<u8, Failure>(7)).await?),
+        7 => drop(wf.step("charge", async |_| Ok::<u8, Failure>(7)).input("ada").await?),
         8 => {}
         _ => drop(ran.step(&wf, "charge").input("ada").await?),
     }
@@ -58,18 +58,19 @@ async fn check(store: Store) -> sim::Result {
 
     let check = flows(&store).check_deploy(new).await?;
     let expected = [
-        "flows/01 would execute `added` before it has reached `charge`, `deadline`, `shipped`",
-        "flows/02 would pause: it has ended before the recorded `charge` was reached",
-        "flows/04 would execute `pay` before it has reached `charge`, `deadline`, `shipped`",
+        "flows/01 would pause: this build begins `added`, and has not reached `charge`",
+        "flows/02 would pause: this build has not reached `charge`",
+        "flows/04 would pause: this build begins `pay`, and has not reached `charge`",
         r#"flows/06 would pause: use 1 of `charge` was for "ada", and is for "bob" in this build"#,
         "flows/07 would pause: `charge` is no `u8`",
-        "flows/09 would pause: it waits for a timer of tokio",
-        "flows/10 would end in place of its wait",
+        "flows/08 would pause: this build has not reached `charge`",
+        "flows/09 would pause: this build has not reached `deadline`",
+        "flows/10 would pause: this build has not reached `deadline`",
     ];
     let report = check.to_string();
-    assert_eq!(report.lines().next(), Some("7 of 11 unfinished runs would be affected"), "{report}");
+    assert_eq!(report.lines().next(), Some("8 of 11 unfinished runs would be affected"), "{report}");
     assert!(report.lines().skip(1).zip(expected).all(|(line, start)| line.starts_with(start)), "{report}");
-    assert_eq!(check.affected[6].impact, Impact::Ends);
+    assert!(matches!(check.affected[6].impact, Impact::Pauses(_)));
     assert_eq!(ran.all(), [""; 0], "the check has executed a step");
     Ok(())
 }

@@ -14,7 +14,7 @@ use super::builds::{Build, on_build};
 use super::flows::*;
 
 #[test]
-fn runs_survive_a_deploy_that_adds_removes_and_reorders_steps_and_its_rollback() {
+fn lenient_runs_survive_a_deploy_that_adds_removes_and_reorders_steps_and_its_rollback() {
     async fn steps(wf: Workflow, ran: Ran, names: &[&str]) -> Outcome {
         for name in names {
             match name.strip_prefix("await ") {
@@ -26,7 +26,7 @@ fn runs_survive_a_deploy_that_adds_removes_and_reorders_steps_and_its_rollback()
     }
     let old =
         |wf, Outside { ran, .. }, _| steps(wf, ran, &["a", "b", "c", "await one", "d", "await two", "e"]);
-    on_flows(1, old, defaults, async |site, ran| {
+    on_flows(1, old, Flow::lenient, async |site, ran| {
         let old =
             |wf, Outside { ran, .. }, _| steps(wf, ran, &["a", "b", "c", "await one", "d", "await two", "e"]);
         let new =
@@ -49,7 +49,7 @@ fn runs_survive_a_deploy_that_adds_removes_and_reorders_steps_and_its_rollback()
 fn a_cancelled_run_compensates_also_if_a_deploy_adds_or_removes_steps() {
     async fn saga(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
         if is_new {
-            ran.step(&wf, "audit").await?;
+            ran.step(&wf, "audit").added().await?;
         }
         ran.step(&wf, "pay").await?;
         let shipped = match (is_new, wf.key()) {
@@ -77,6 +77,12 @@ fn a_cancelled_run_compensates_also_if_a_deploy_adds_or_removes_steps() {
                 site.switch_to(declared(&ran, |wf, Outside { ran, .. }, _| saga(wf, ran, true), defaults))
                     .await;
                 site.with(async |store| run(&store, "late").cancel().await).await?;
+                // The new build has replaced its wait.
+                let early = site.after(15, "early").await;
+                assert_eq!(early.is_strict(), early.status == Status::Paused);
+                if early.is_strict() {
+                    site.accept("early").await;
+                }
                 site.world.run_for(20 * SECOND).await;
                 assert_eq!(
                     site.with(async |store| listed(&store, Status::Cancelled).await).await,
@@ -93,11 +99,12 @@ fn a_cancelled_run_compensates_also_if_a_deploy_adds_or_removes_steps() {
 fn a_cancellation_passes_by_all_the_steps_that_a_deploy_has_added_before_a_recorded_one() {
     async fn saga(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
         if is_new {
-            ran.step(&wf, "first").await?;
+            ran.step(&wf, "first").added().await?;
             // The run leaves memory until the retry.
             wf.step("flaky", async |_| if ran.note("flaky") > 1 { Ok(()) } else { Err("down".into()) })
+                .added()
                 .await?;
-            ran.step(&wf, "third").await?;
+            ran.step(&wf, "third").added().await?;
         }
         ran.step(&wf, "pay").await?;
         let shipped = wf.receive(Signal::named("shipped")).await;
@@ -245,7 +252,7 @@ fn a_cancellation_reaches_a_running_child_also_if_a_deploy_adds_a_step_before_it
             return wf.receive(Signal::named("never")).await;
         }
         if is_new {
-            ran.step(&wf, "audit").await?;
+            ran.step(&wf, "audit").added().await?;
         }
         wf.child("child", &flows, &0).await
     }
@@ -319,6 +326,7 @@ fn a_step_marks_its_restart_also_if_a_deploy_adds_a_wait_before_it() {
             site.with(async |store| run(&store, "a").start(&0).await).await?;
             site.world.run_for(SECOND).await;
             site.switch_to(declared(&ran, |wf, _, _| talk(wf, true), defaults)).await;
+            assert!(site.after(1, "a").await.is_acceptable && site.accept("a").await);
             site.with(async |store| {
                 let (mut follower, name) = (run(&store, "a").follow::<bool>(0), || "talk".to_owned());
                 for progress in [

@@ -1,6 +1,5 @@
 //! Functions in ordinary Rust whose replay could differ. Each acts rightly, or its run pauses first.
 
-use std::collections::HashMap;
 use std::sync::Mutex;
 
 use futures_util::future::join_all;
@@ -114,7 +113,10 @@ fn a_divergence_outlasts_a_deploy_until_an_operator_accepts_it() {
         assert_eq!(ran.all(), ["refund", "flipped", "ship"]);
         let journal = site.with(async |store| run(&store, "a").journal().take(9).await).await?;
         assert!(
-            journal.iter().map(|(_, entry)| &entry.name).eq(["input", "refund", "go", "accepted", "ship"])
+            journal
+                .iter()
+                .map(|(_, entry)| &entry.name)
+                .eq(["input", "refund", "go", "accepted", "left out", "ship"])
         );
         Ok(())
     });
@@ -162,33 +164,6 @@ fn a_step_that_is_lost_in_a_crash_has_left_its_input() {
             Ok(())
         },
     );
-}
-
-#[test]
-fn a_repeated_step_without_an_input_is_reported_after_a_hash_map_was_read() {
-    async fn payroll(wf: Workflow, Outside { ran, .. }: Outside, case: u64) -> Outcome {
-        let wages = wf.step("load", async |_| Ok(vec![HashMap::from([(1, 100), (2, 100)])])).await?;
-        let mut people = Vec::from_iter(wages[0].keys());
-        people.sort();
-        for person in people {
-            let pay = ran.step(&wf, "pay");
-            match case {
-                0 => pay.await?,
-                1 => pay.input(person).await?,
-                _ => wf.scope(person, pay).await?,
-            };
-        }
-        Ok(String::new())
-    }
-    on_strict(payroll, defaults, async |site, _| {
-        for (case, key) in (0..).zip(["bare", "input", "scope"]) {
-            site.begin(key, case).await;
-            let summary = site.after(1, key).await;
-            assert_eq!((summary.status, summary.warning.is_some()), (Status::Completed, case == 0));
-        }
-        assert_warned(&site.after(0, "bare").await, "the step `pay` repeats without an `input`");
-        Ok(())
-    });
 }
 
 /// Refunds if no approval comes for a second. `buffered` is ready at once when it has queued a result.
@@ -240,7 +215,7 @@ fn the_simulation_varies_the_order_of_a_select() {
                 () = std::future::ready(()) => "heads",
                 () = std::future::ready(()) => "tails",
             };
-            ran.step(&wf, side).await?;
+            ran.step(&wf, side).repeated().await?;
         }
         Ok(String::new())
     }
@@ -254,7 +229,7 @@ fn the_simulation_varies_the_order_of_a_select() {
 /// Sends a list in pages, and leaves memory between them.
 async fn send_pages(wf: &Workflow, ran: &Ran, list: &[String], page: usize) -> Outcome {
     for page in list.chunks(page) {
-        wf.step("send", async |_| Ok(page.iter().for_each(|item| _ = ran.note(item)))).await?;
+        wf.step("send", async |_| Ok(page.iter().for_each(|item| _ = ran.note(item)))).repeated().await?;
         wf.sleep("pace", SECOND).await?;
     }
     Ok(String::new())
@@ -301,7 +276,7 @@ fn a_join_wakes_its_branches_in_the_same_order_however_often_it_was_polled() {
                     }
                     Ok(())
                 };
-                wf.step("check", check).await.unwrap();
+                wf.step("check", check).repeated().await.unwrap();
             }
             gate.add_permits(4);
         };

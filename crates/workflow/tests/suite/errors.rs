@@ -119,6 +119,12 @@ fn bad_code_pauses_its_run_with_a_finding_and_a_deploy_resumes_it() {
         let fixed = async |wf: Workflow, Outside { ran, .. }, _| ran.step(&wf, "first").await;
         site.switch_to(declared(&ran, fixed, defaults)).await;
         site.world.run_for(SECOND).await;
+        // The fix has removed operations that these had begun.
+        for key in ["0", "2", "3", "4", "5"] {
+            assert_paused(&site.after(0, key).await, "this build has not reached");
+            site.accept(key).await;
+        }
+        site.world.run_for(SECOND).await;
         assert_eq!(site.with(async |store| listed(&store, Status::Completed).await).await.len(), 9);
         assert_eq!((ran.all().len(), site.problems().await), (9, String::new()));
         Ok(())

@@ -20,7 +20,6 @@ mod flows;
 mod frozen;
 mod generated;
 mod handover;
-mod in_flight;
 mod lenient;
 mod many_runs;
 #[expect(dead_code, reason = "the tests of `durable` use the rest")]
@@ -47,7 +46,6 @@ mod resume_rows;
 mod resume_versions;
 mod resumes;
 mod reused_keys;
-mod rollbacks;
 mod runs;
 mod schedules;
 mod scopes;

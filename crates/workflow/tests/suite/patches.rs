@@ -23,8 +23,8 @@ enum Code {
 async fn order(wf: Workflow, ran: Ran, code: Code) -> Outcome {
     let check = || wf.step("check", async |_| Err::<(), _>(Failure::permanent("suspicious")));
     match code {
-        Code::AddsFailingStep => check().await?,
-        Code::AddsToleratedStep => drop(check().await),
+        Code::AddsFailingStep => check().added().await?,
+        Code::AddsToleratedStep => drop(check().added().await),
         Code::AddsReturn => return ran.step(&wf, "decline").await,
         Code::AddsWait => wf.receive(Signal::named("approved")).await?,
         Code::Patched if wf.patched("check") => check().await?,
@@ -81,7 +81,7 @@ fn an_added_check_pauses_a_saga_before_it_undoes_anything() {
             }
             let visa =
                 wf.step("visa", async |_| if case == 0 { Err(Failure::permanent("no")) } else { Ok(false) });
-            if is_new && !visa.await? {
+            if is_new && !visa.added().await? {
                 return if case == 3 { Ok(false) } else { Err("no visa".into()) };
             }
             saga.undo(async { ran.step(&wf, "refund").await.map(drop) });
@@ -96,9 +96,7 @@ fn an_added_check_pauses_a_saga_before_it_undoes_anything() {
         wf.step("ticket", async |_| if ran.all().len() > 2 { Ok(String::new()) } else { Err("down".into()) })
             .await
     }
-    for (case, cause) in
-        (0..).zip(["`visa` has failed", "a saga has failed", "a saga has failed", "it has ended"])
-    {
+    for case in 0..4 {
         on_strict(
             |wf, Outside { ran, .. }, case| trip(wf, ran, case, false),
             defaults,
@@ -111,7 +109,7 @@ fn an_added_check_pauses_a_saga_before_it_undoes_anything() {
                     defaults,
                 ))
                 .await;
-                assert_stays_paused(&site, &format!("{cause} before the recorded")).await;
+                assert_stays_paused(&site, "has not reached `charge`").await;
                 ran.note("repaired");
                 site.switch_to(declared(
                     &ran,
@@ -119,6 +117,8 @@ fn an_added_check_pauses_a_saga_before_it_undoes_anything() {
                     defaults,
                 ))
                 .await;
+                assert_paused(&site.after(1, "a").await, "has not reached `visa`");
+                site.accept("a").await;
                 assert_eq!(site.after(1, "a").await.status, Status::Completed);
                 assert_eq!(ran.all(), ["charge", "mail", "repaired"]);
                 Ok(())
@@ -128,124 +128,22 @@ fn an_added_check_pauses_a_saga_before_it_undoes_anything() {
 }
 
 #[test]
-fn a_failure_that_was_tolerated_two_deploys_ago_does_not_hold_an_added_step() {
-    async fn old(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
-        wf.step::<(), _>("mail", async |_| Err(Failure::permanent("bounced"))).await.ok();
-        ran.step(&wf, "note").await?;
-        wf.receive(Signal::<()>::named("go")).await?;
-        if is_new {
-            ran.step(&wf, "added").await?;
-        }
-        ran.step(&wf, "charge").await?;
-        wf.receive(Signal::named("go")).await.map(|()| String::new())
-    }
-    on_strict(
-        |wf, Outside { ran, .. }, _| old(wf, ran, false),
-        defaults,
-        async |site, ran| {
-            site.begin("a", 0).await;
-            for is_new in [false, true] {
-                site.world.run_for(SECOND).await;
-                site.switch_to(declared(
-                    &ran,
-                    move |wf, Outside { ran, .. }, _| old(wf, ran, is_new),
-                    defaults,
-                ))
-                .await;
-                site.signal("a", "go").await;
-            }
-            assert_eq!(site.after(1, "a").await.status, Status::Completed);
-            Ok(())
-        },
-    );
-}
-
-#[test]
 fn a_deploy_that_would_skip_a_refund_pauses_the_run_until_the_rollback() {
-    for (code, reason) in [
-        (Code::AddsFailingStep, "`check` has failed before the recorded `charge` was reached"),
-        (Code::AddsReturn, "it has ended before the recorded `charge` was reached"),
-        (Code::AddsWait, "`approved` has failed before the recorded `charge` was reached"),
-    ] {
+    for code in [Code::AddsReturn, Code::AddsWait] {
         on_old(move |site, ran| async move {
             deploy(&site, &ran, code).await;
             site.cancel("a").await;
-            assert_stays_paused(&site, reason).await;
+            assert_stays_paused(&site, "has not reached `charge`").await;
             deploy(&site, &ran, Code::Old).await;
             assert_eq!(site.after(1, "a").await.status, Status::Cancelled);
-            assert!(
-                ran.all().iter().filter(|step| *step != "decline").eq(["charge", "refund"]),
-                "{:?}",
-                ran.all()
-            );
+            assert_eq!(ran.all(), ["charge", "refund"]);
             Ok(())
         });
     }
 }
 
 #[test]
-fn a_second_deploy_does_not_skip_what_the_rollback_has_charged() {
-    async fn appeal(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
-        if is_new && wf.step::<(), _>("check", async |_| Err(Failure::permanent("suspicious"))).await.is_err()
-        {
-            ran.step(&wf, "ask").await?;
-            return wf.receive(Signal::<()>::named("go")).await.and(Err("declined".into()));
-        }
-        ran.step(&wf, "charge").await?;
-        wf.receive(Signal::named("go")).await.map(|()| String::new())
-    }
-    on_strict(
-        |wf, Outside { ran, .. }, _| appeal(wf, ran, true),
-        defaults,
-        async |site, ran| {
-            site.begin("a", 0).await;
-            site.world.run_for(SECOND).await;
-            site.switch_to(declared(&ran, |wf, Outside { ran, .. }, _| appeal(wf, ran, false), defaults))
-                .await;
-            site.with(async |store| run(&store, "a").retry().await).await?;
-            site.world.run_for(SECOND).await;
-            site.switch_to(declared(&ran, |wf, Outside { ran, .. }, _| appeal(wf, ran, true), defaults))
-                .await;
-            site.signal("a", "go").await;
-            assert_paused(&site.after(1, "a").await, "`check` has failed before the recorded `charge`");
-            Ok(())
-        },
-    );
-}
-
-#[test]
-fn the_rollback_of_an_added_step_does_not_pause_a_run_that_has_tolerated_a_failure() {
-    async fn tolerant(wf: Workflow, ran: Ran, is_new: bool) -> Outcome {
-        if is_new {
-            ran.step(&wf, "added").await?;
-        }
-        wf.step::<(), _>("mail", async |_| Err(Failure::permanent("bounced"))).await.ok();
-        wf.receive(Signal::<()>::named("never")).await.ok();
-        Ok(String::new())
-    }
-    on_strict(
-        |wf, Outside { ran, .. }, _| tolerant(wf, ran, false),
-        defaults,
-        async |site, ran| {
-            site.begin("a", 0).await;
-            for is_new in [true, false] {
-                site.world.run_for(SECOND).await;
-                site.switch_to(declared(
-                    &ran,
-                    move |wf, Outside { ran, .. }, _| tolerant(wf, ran, is_new),
-                    defaults,
-                ))
-                .await;
-                site.with(async |store| run(&store, "a").retry().await).await?;
-            }
-            assert_eq!((site.after(1, "a").await.status, ran.all().len()), (Status::Waiting, 1));
-            Ok(())
-        },
-    );
-}
-
-#[test]
-fn a_run_completes_with_a_warning_if_a_deploy_removes_the_step_that_it_is_in() {
+fn a_run_completes_after_one_acceptance_if_a_deploy_removes_the_step_that_it_is_in() {
     /// The step keeps failing in case 0, and is lost with its node in case 1.
     async fn welcome(wf: Workflow, ran: Ran, case: u64, is_new: bool) -> Outcome {
         ran.step(&wf, "register").await?;
@@ -273,9 +171,9 @@ fn a_run_completes_with_a_warning_if_a_deploy_removes_the_step_that_it_is_in() {
                     defaults,
                 ))
                 .await;
-                let summary = site.after(60, "a").await;
-                assert_eq!(summary.status, Status::Completed, "{summary:?}");
-                assert_warned(&summary, "it has ended without `mail`");
+                assert_paused(&site.after(60, "a").await, "has not reached `mail`");
+                site.accept("a").await;
+                assert_eq!(site.after(1, "a").await.status, Status::Completed);
                 assert_eq!(ran.all(), ["register", "activate"]);
                 Ok(())
             },
@@ -310,7 +208,7 @@ fn a_pending_deadline_does_not_hide_the_payment_that_an_added_return_skips() {
                     defaults,
                 ))
                 .await;
-                assert_stays_paused(&site, "it has ended before the recorded `charge`").await;
+                assert_stays_paused(&site, "has not reached `charge`").await;
                 Ok(())
             },
         );
@@ -331,7 +229,7 @@ fn a_lenient_run_reports_the_refund_that_it_skips() {
         .await;
         site.signal("a", "packed").await;
         let summary = site.after(1, "a").await;
-        assert_warned(&summary, "`check` has failed before the recorded `charge`");
+        assert_warned(&summary, "`charge`");
         assert_eq!(summary.status, Status::Failed);
         Ok(())
     });

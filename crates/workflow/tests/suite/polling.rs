@@ -23,7 +23,7 @@ async fn fetch(wf: &Workflow, part: u32, units: u32, wait_ms: u32) -> Result<(),
         }
         Ok(())
     });
-    step.await
+    step.repeated().await
 }
 
 fn load(wf: &Workflow, sort: u64) -> BoxFuture<'_, ()> {

@@ -179,10 +179,17 @@ fn a_full_outbox_delays_messages_and_loses_no_function() {
             return ran.step(&wf, "child").await;
         }
         for number in 0..8 {
-            ran.step(&wf, "work").await?;
+            ran.step(&wf, "work").input(&number).await?;
             wf.send_to(&flows.key(wf.key()), Signal::named("note"), &number).await?;
         }
-        let children = wf.map("children", 0..8, 8, |_| wf.child("child", &flows, &1)).await?;
+        // Each begins one commit after the one before it, whose message is then still in the outbox.
+        let child = async |commits: u32| {
+            for _ in 0..commits {
+                wf.random("delay").await;
+            }
+            wf.child("child", &flows, &1).await
+        };
+        let children = wf.map("children", 0..8, 8, &child).await?;
         let mut notes = Vec::new();
         for _ in &children {
             notes.push(wf.receive(Signal::<u32>::named("note")).await?);

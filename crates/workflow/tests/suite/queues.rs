@@ -256,7 +256,7 @@ fn an_attempt_that_its_function_keeps_without_polling_it_does_not_block_the_queu
         let mut fetched = stream::iter(first).buffered(2);
         while fetched.try_next().await?.is_some() {
             wf.map("use", 0..1, 1, |_| ask(&wf, &ran, "ask", 0).tenant("other")).await?;
-            ask(&wf, &ran, "store", 0).await?;
+            ask(&wf, &ran, "store", 0).repeated().await?;
         }
         Ok("done".to_owned())
     }

@@ -126,7 +126,7 @@ fn the_operator_names_the_use_that_was_undone_in_a_loop() {
                 pass(if round == slow && ran.note("slow") == 1 { 9 } else { 1 }).await;
                 Ok(())
             });
-            if let Err(failure) = wf.timeout("deadline", 5 * SECOND, charge).await {
+            if let Err(failure) = wf.timeout("deadline", 5 * SECOND, charge.repeated()).await {
                 return act(&wf, &ran, "refund").await.and(Err(failure));
             }
         }
@@ -165,7 +165,7 @@ fn an_undo_action_between_two_uses_of_a_step_may_belong_to_either() {
                         Ok(())
                     }
                 });
-                charge.await?;
+                charge.repeated().await?;
                 saga.undo(act(&wf, &ran, "refund")).reverses("charge");
             }
             Ok(String::new())

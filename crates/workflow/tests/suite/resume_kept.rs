@@ -40,7 +40,7 @@ fn a_pause_does_not_offer_to_repeat_a_failure_whose_fallback_stands() {
     on_strict(paying, defaults, async |site, ran| {
         ran.note("break card");
         site.fail(&ran, "ship", 0).await;
-        site.resume("a", Resume::new().repeat("number")).await?;
+        site.resume("a", Resume::new().repeat("number").keep("invoice")).await?;
         assert_paused(&site.after(5, "a").await, "accept its earlier failure, because `invoice` stands");
         assert!(site.accept("a").await);
         site.result("a").await?;
@@ -65,7 +65,7 @@ async fn labels(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
 fn a_pause_offers_to_repeat_only_the_round_that_has_changed() {
     on_strict(labels, defaults, async |site, ran| {
         site.fail(&ran, "ship", 0).await;
-        site.resume("a", Resume::new().repeat("number#2")).await?;
+        site.resume("a", Resume::new().repeat("number#2").keep("book")).await?;
         assert_paused(&site.after(5, "a").await, "`repeat label#2`");
         Ok(())
     });
@@ -77,7 +77,7 @@ fn no_copy_of_the_function_gets_a_result_that_a_pause_has_withheld() {
         site.fail(&ran, "ship", 0).await;
         site.resume("a", Resume::new().repeat("number#2").repeat("book#2")).await?;
         assert_paused(&site.after(5, "a").await, "before the resume");
-        site.resume("a", Resume::new().repeat("label")).await?;
+        site.resume("a", Resume::new().repeat("label").keep("book")).await?;
         site.result("a").await?;
         assert_eq!(ran.count("misled"), 0);
         Ok(())
@@ -114,7 +114,7 @@ fn a_passed_deadline_that_had_never_begun_pauses_the_run() {
 fn a_dry_run_names_a_deadline_that_passes_before_the_resume() {
     on_strict(urgent, defaults, async |site, ran| {
         site.fail(&ran, "ship", 0).await;
-        let choices = Resume::new().repeat("start#1");
+        let choices = Resume::new().repeat("start#1").keep("pack");
         let listed = site.resume("a", choices.clone().dry_run()).await?;
         site.world.run_for(30 * SECOND).await;
         assert_eq!(site.resume("a", choices).await?, listed);
@@ -130,7 +130,7 @@ fn a_repetition_that_ends_a_pause_has_its_deadline_checked() {
         assert_paused(&site.after(30, "a").await, "`repeat ship`");
         site.resume("a", Resume::new().repeat("ship")).await?;
         assert_paused(&site.after(5, "a").await, "`repeat start#1`");
-        site.resume("a", Resume::new().repeat("start#1")).await?;
+        site.resume("a", Resume::new().repeat("start#1").keep("pack")).await?;
         assert_eq!(site.result("a").await?, "in time");
         Ok(())
     });
@@ -280,7 +280,8 @@ fn a_failure_stays_although_the_last_execution_has_not_reached_its_fallback() {
 fn a_rewind_asks_about_a_step_that_a_deploy_has_added_during_a_resume() {
     async fn steps(wf: Workflow, ran: Ran, names: &str) -> Outcome {
         for name in names.split(' ') {
-            act(&wf, &ran, name).await?;
+            let step = act(&wf, &ran, name);
+            if name == "pay" { step.added().await? } else { step.await? }
         }
         Ok(String::new())
     }
@@ -359,10 +360,7 @@ fn a_parallel_branch_does_not_hide_that_a_swapped_step_has_failed() {
             site.after(9, "a").await;
             site.switch_to(declared(&ran, new, defaults)).await;
             site.signal("a", "packed").await;
-            assert_paused(
-                &site.after(9, "a").await,
-                &format!("`book` has failed before the recorded `{hidden}`"),
-            );
+            assert_paused(&site.after(9, "a").await, &format!("has not reached `{hidden}`"));
             site.switch_to(declared(&ran, old, defaults)).await;
             assert_eq!(site.after(9, "a").await.status, Status::Completed);
             Ok(())
@@ -427,7 +425,7 @@ fn an_effect_that_a_kept_failure_would_leave_behind_is_a_question() {
         on_strict(joined, defaults, move |site, ran| async move {
             ran.note("break card");
             site.fail(&ran, "ship", form).await;
-            let choices = Resume::new().keep("book#1");
+            let choices = Resume::new().keep("book#1").keep("invoice");
             assert_refused(site.resume("a", choices.clone()).await, "`label` may be left behind");
             site.resume("a", choices.keep("label#1")).await?;
             site.result("a").await?;

@@ -8,7 +8,7 @@ use super::versions::from_version;
 
 async fn answers(wf: Workflow, Outside { ran, .. }: Outside, count: u64) -> Outcome {
     for _ in 0..count {
-        wf.step("reply", async |step| step.emit(&()).await).await?;
+        wf.step("reply", async |step| step.emit(&()).await).repeated().await?;
     }
     ran.step(&wf, "mail").await
 }

@@ -41,7 +41,7 @@ fn each_deadline_gets_its_own_new_time_in_each_resume() {
             // No kept operation has used the new times.
             for asked in [&["start#1", second][..], &[]] {
                 site.world.run_for(30 * SECOND).await;
-                let mut choices = Resume::new();
+                let mut choices = Resume::new().keep("mail");
                 for time in asked {
                     assert_refused(site.resume("a", choices.clone()).await, &format!("`repeat {time}`"));
                     choices = choices.repeat(time);
@@ -59,7 +59,7 @@ fn a_kept_deadline_that_is_about_to_pass_is_asked_about() {
     on_strict(rounds, defaults, async |site, ran| {
         site.fail(&ran, "ship", 0).await;
         assert_refused(site.resume("a", Resume::new()).await, "`end` is about to pass");
-        site.resume("a", Resume::new().repeat("start")).await?;
+        site.resume("a", Resume::new().repeat("start").keep("mail")).await?;
         Ok(site.result("a").await.map(drop)?)
     });
 }
@@ -422,7 +422,9 @@ fn after_deploy<T>(
 {
     async fn steps(wf: Workflow, ran: Ran, names: &str) -> Outcome {
         for name in names.split(' ') {
-            if act(&wf, &ran, name).await.is_err() {
+            let step = act(&wf, &ran, name.trim_start_matches('+'));
+            let step = if name.starts_with('+') { step.added() } else { step };
+            if step.await.is_err() {
                 act(&wf, &ran, "refund").await?;
                 break;
             }
@@ -450,7 +452,7 @@ fn after_deploy<T>(
 #[test]
 fn a_new_failure_must_not_hide_a_failed_step_of_another_build() {
     after_deploy("pay book", "book pay", async |site| {
-        assert_paused(&site.after(9, "a").await, "`book` has failed before the recorded `pay`");
+        assert_paused(&site.after(9, "a").await, "has not reached `pay`");
         Ok(())
     });
 }
@@ -458,14 +460,14 @@ fn a_new_failure_must_not_hide_a_failed_step_of_another_build() {
 #[test]
 fn a_deploy_must_not_remove_a_failure_that_was_compensated() {
     after_deploy("charge book", "charge", async |site| {
-        assert_paused(&site.after(9, "a").await, "`refund`, which followed a failure");
+        assert_paused(&site.after(9, "a").await, "has not reached `book`");
         Ok(())
     });
 }
 
 #[test]
 fn a_rewind_keeps_a_step_that_a_deploy_has_inserted_before_its_target() {
-    after_deploy("pack ship", "charge pack label ship", async |site| {
+    after_deploy("pack ship", "+charge pack +label ship", async |site| {
         site.result("a").await?;
         assert_eq!(
             site.resume("a", Resume::new().from("pack").keep("go")).await?.repeated,

@@ -83,7 +83,7 @@ fn a_failure_that_waits_in_a_join_does_not_count_as_handled() {
 fn keeping_an_effect_or_a_signal_keeps_no_failure_of_that_name() {
     async fn twice(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         let shipped = act(&wf, &ran, "ship").await;
-        ran.step(&wf, "ship").await?;
+        ran.step(&wf, "ship").repeated().await?;
         shipped?;
         wf.receive(Signal::named("go")).await.map(|()| String::new())
     }

@@ -20,6 +20,7 @@ pub(super) fn act<'a>(wf: &'a Workflow, ran: &'a Ran, name: &'a str) -> Operatio
             false => Ok(()),
         }
     })
+    .repeated()
 }
 
 /// The steps that have run. Each further idempotency key of a name adds a `'`.
@@ -139,7 +140,7 @@ fn what_a_saga_has_undone_runs_again_and_can_be_undone_again() {
         ran.note("break ship");
         site.fail(&ran, "ship", 1).await;
         for expected_total in [0, 1] {
-            let resumed = site.resume("a", Resume::new()).await?;
+            let resumed = site.resume("a", Resume::new().keep("mail")).await?;
             assert_eq!(
                 (resumed.repeated.join(" "), resumed.renewed.join(" ")),
                 ("reserve charge ship".into(), "charge".into())
@@ -165,7 +166,7 @@ fn the_operator_says_what_an_undo_action_has_reversed_if_the_function_has_not() 
                 site.resume("a", choices.clone().undoes("refund", "pay")).await,
                 "no operation `pay` before `refund`",
             );
-            site.resume("a", choices.undoes("refund", "charge")).await?;
+            site.resume("a", choices.undoes("refund", "charge").keep("mail")).await?;
             assert_eq!(site.result("a").await?, "done");
             assert_eq!(
                 (effects(&ran), site.total().await),
@@ -262,6 +263,8 @@ fn a_function_that_has_failed_by_itself_is_resumed_only_on_the_operators_word() 
         site.switch_to(declared(&ran, plain, defaults)).await;
         assert_refused(site.resume("a", Resume::new()).await, "has failed by itself");
         site.resume("a", Resume::new().keep_all()).await?;
+        assert_paused(&site.after(1, "a").await, "has not reached `card`");
+        site.accept("a").await;
         assert_eq!(
             (site.result("a").await?, effects(&ran)),
             ("done".to_owned(), "card ship mail".to_owned())

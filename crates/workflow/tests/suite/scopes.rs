@@ -34,7 +34,9 @@ async fn layered(wf: Workflow, _: Outside, layers: u64) -> Outcome {
 }
 
 async fn names(site: &Site, key: &'static str) -> Vec<String> {
-    site.journal(key).await.into_iter().skip(1).map(|entry| entry.name).collect()
+    let names = site.journal(key).await.into_iter().skip(1).map(|entry| entry.name);
+    // Without the records of maps' items.
+    names.filter(|name| !name.ends_with("[]")).collect()
 }
 
 #[tier::slow]

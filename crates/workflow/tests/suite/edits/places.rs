@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use durable::Store;
+use durable::{AsStored, Store};
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use genserver::System;
 use netkernel::{Address, Cookie, Kernel, MemoryNetwork, Net, Noise};
@@ -214,12 +214,12 @@ fn equal_key(at: usize) -> Option<reader::Item> {
 }
 
 async fn from_the_index(store: &Store, at: usize) -> Read {
-    let index = store.kind::<reader::Desk>("desks").index::<(usize, reader::Item)>("items");
-    let mut query = match equal_key(at) {
-        Some(item) => index.range((at, item.clone())..=(at, item)),
+    let index = store.kind::<reader::Desk>("desks").index::<AsStored<(usize, reader::Item)>>("items");
+    let query = match equal_key(at) {
+        Some(item) => index.range(AsStored((at, item.clone()))..=AsStored((at, item))),
         None => index.prefix(&at),
     };
-    Ok(query.next().await?.map(|((_, item), _)| item.json()))
+    Ok(query.in_stored_order().next().await?.map(|(AsStored((_, item)), _)| item.json()))
 }
 
 async fn through_a_table(item: writer::Item) -> Read {
