@@ -17,8 +17,8 @@ pub(crate) use self::any::{AnyKind, TypedHeaders, decode};
 use self::any::{Untyped, decode_whole};
 use crate::client::TIMEOUT_MAX;
 use crate::format::encoding::trust::Trust;
+use crate::format::sort_key::MapKey;
 use crate::indexes::function::{Function, IndexValues};
-use crate::names::MapKey;
 use crate::reminders::Retry;
 use crate::server::JsonCheck;
 

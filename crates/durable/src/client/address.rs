@@ -23,8 +23,8 @@ use crate::client::scan::{Keys, Scan};
 use crate::client::{Client, DeclaredTag};
 use crate::error::Error;
 use crate::format::refusals::Refusals;
+use crate::format::sort_key::MapKey;
 use crate::format::wire::{Delete, Details, Discard, Operation, Retried, Table};
-use crate::names::MapKey;
 use crate::status::{Inspected, Pending};
 use shards::KeyHash;
 

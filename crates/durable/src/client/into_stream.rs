@@ -20,7 +20,7 @@ use super::registers::{Entries, Read};
 use super::scan::Keys;
 use super::watch::{Change, Watch};
 use crate::error::Error;
-use crate::names::HasOrder;
+use crate::format::sort_key::HasOrder;
 
 /// A reader as a `futures::Stream`, from its `into_stream`.
 ///

@@ -18,8 +18,8 @@ use crate::error::Error;
 use crate::format::cursor;
 use crate::format::encoding::ranges::Selection;
 use crate::format::encoding::{self, ordered};
+use crate::format::sort_key::{ElementText, HasOrder, Ordered, SortKey};
 use crate::format::wire::Table;
-use crate::names::{HasOrder, Ordered};
 
 /// The rows of a [collection](crate::Durable::rows) or an [index](crate::Durable::index), in ascending order.
 ///
@@ -51,6 +51,22 @@ pub struct Query<K, V, O = Ordered> {
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct ParsedPrefix(pub(crate) Span);
+
+impl ParsedPrefix {
+    /// `None` unless a `K` can begin with these elements.
+    pub fn of<K: SortKey>(texts: &[impl ElementText]) -> Option<Self> {
+        let mut bytes = Vec::new();
+        for (position, text) in texts.iter().enumerate() {
+            bytes.extend(K::parse_element(position, text)?);
+        }
+        Some(Self(ordered::with_elements(&bytes)))
+    }
+
+    /// Whether a key begins with it.
+    pub fn matches(&self, key: &impl SortKey) -> bool {
+        ordered::encode(key).is_ok_and(|key| self.0.from <= key && key < self.0.until)
+    }
+}
 
 impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
     pub(crate) fn new(client: Arc<Client>, table: Result<Table, Error>) -> Self {

@@ -19,7 +19,7 @@ use super::range::Rows;
 use crate::format::encoding::ordered;
 use crate::format::encoding::trust::Trust;
 use crate::format::rows::collections::Header;
-use crate::names::MapKey;
+use crate::format::sort_key::MapKey;
 
 /// An ordered map of any size, as a field of a durable server's state. A turn reads and writes only the entries that it uses.
 ///

@@ -15,7 +15,7 @@ use super::handle::{CheckKey, Handle, PAGE_ROWS_MAX};
 use crate::error::Error;
 use crate::format::encoding::ordered;
 use crate::format::encoding::ranges::{Scan, Selection, Step};
-use crate::names::{HasOrder, Ordered};
+use crate::format::sort_key::{HasOrder, Ordered};
 
 /// A range of a [`Map`](crate::Map) or a [`Log`](crate::Log), in ascending order. It is read in pages.
 ///

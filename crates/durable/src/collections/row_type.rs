@@ -14,7 +14,7 @@ use values::stored::{self, forms};
 
 use super::{Log, Map};
 use crate::format::given;
-use crate::names::MapKey;
+use crate::format::sort_key::MapKey;
 
 /// Converts what a tool has written in CBOR into its stored form. Call it in the scope of a system.
 type Read = fn(&[u8]) -> Result<Bytes, String>;

@@ -10,5 +10,6 @@ pub(crate) mod registers;
 pub(crate) mod rows;
 pub(crate) mod selection;
 pub(crate) mod signed;
+pub(crate) mod sort_key;
 pub(crate) mod value_type;
 pub(crate) mod wire;

@@ -34,8 +34,6 @@
 //!
 //! A name has 1 to 64 bytes without `/`, and does not begin with `$`. In a constant, any other name is a compile error.
 
-mod sort_key;
-
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -44,11 +42,11 @@ use genserver::{Cx, GenServer, Routes, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use self::sort_key::{ElementText, HasOrder, MapKey, Ordered, SortKey, Unordered};
 pub use crate::changes::declaration::Changes;
 use crate::client::Client;
 pub use crate::client::query::ParsedPrefix;
 use crate::effects::emit_checked;
+pub use crate::format::sort_key::{ElementText, HasOrder, MapKey, Ordered, SortKey, Unordered};
 use crate::format::value_type::ValueType;
 use crate::indexes::function::Function;
 use crate::kind::AnyKind;

@@ -57,6 +57,7 @@ fn the_check_lists_exactly_the_runs_that_slept() {
         assert_eq!(check.replayed, upgrade.before.len() as u64);
         assert_eq!(Vec::from_iter(check.affected.iter().map(|run| run.key.as_str())), SLEPT, "{check}");
         assert!(check.affected.iter().all(|run| matches!(run.impact, Impact::Pauses(_))), "{check}");
+        assert_eq!(check.steps_without_input, [("edited".to_owned(), "pay".to_owned())].into(), "{check}");
         Ok(())
     });
 }

@@ -9,6 +9,7 @@ use durable::names::Server;
 use durable::{Service, SpawnError, Store};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use sim::SECOND;
 use workflow::names::{Flow, Signal, Task};
 use workflow::{Error, Failure, Kind, Limits, Operation, Run, Workflow};
 
@@ -118,7 +119,7 @@ impl Code {
     async fn photos(&self, wf: &Workflow) -> Result<(), Failure> {
         let resize = |photo: u64| async move {
             self.step(wf, "fetch").await?;
-            wf.sleep("resize", Duration::from_secs(if photo == 1 { 45 } else { 1 })).await?;
+            wf.sleep("resize", if photo == 1 { 45 * SECOND } else { SECOND }).await?;
             self.step(wf, "store").await
         };
         wf.map("photos", 0..3_u64, 1, resize).await?;

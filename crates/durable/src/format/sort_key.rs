@@ -15,10 +15,9 @@ use values::keys::ordered::elements;
 use values::keys::sorting::{AsStored, ByNumber, ByTime, Descending};
 use values::stored::Value;
 
-use crate::client::query::ParsedPrefix;
 use crate::format::encoding::ordered;
 
-/// A type whose equal values are one key of a [`Map`](crate::Map) or an [index](super::Index), and whose ranges have their order.
+/// A type whose equal values are one key of a [`Map`](crate::Map) or an [index](crate::names::Index), and whose ranges have their order.
 ///
 /// Derive it for an enum, a newtype or a tuple struct. Variants sort in the order of their declaration.
 ///
@@ -113,22 +112,6 @@ impl HasOrder for Ordered {}
 #[doc(hidden)]
 pub trait ElementText {
     fn parse<T: DeserializeOwned>(&self) -> Option<T>;
-}
-
-impl ParsedPrefix {
-    /// `None` unless a `K` can begin with these elements.
-    pub fn of<K: SortKey>(texts: &[impl ElementText]) -> Option<Self> {
-        let mut bytes = Vec::new();
-        for (position, text) in texts.iter().enumerate() {
-            bytes.extend(K::parse_element(position, text)?);
-        }
-        Some(Self(ordered::with_elements(&bytes)))
-    }
-
-    /// Whether a key begins with it.
-    pub fn matches(&self, key: &impl SortKey) -> bool {
-        ordered::encode(key).is_ok_and(|key| self.0.from <= key && key < self.0.until)
-    }
 }
 
 macro_rules! scalars {
