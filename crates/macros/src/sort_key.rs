@@ -1,9 +1,9 @@
 //! `#[derive(SortKey)]`.
 
 use proc_macro2::TokenStream;
-use quote::{quote, quote_spanned};
+use quote::{ToTokens, quote, quote_spanned};
 use syn::spanned::Spanned;
-use syn::{Attribute, Data, DeriveInput, Error, Fields, Result, parse_quote};
+use syn::{Attribute, Data, DataEnum, DeriveInput, Error, Fields, Result, parse_quote};
 
 use crate::skipped::{fields, has_option};
 use crate::syntax::at;
@@ -18,6 +18,7 @@ pub(crate) fn expand(item: &DeriveInput, durable: &TokenStream) -> Result<TokenS
                 check_attributes(&variant.attrs)?;
                 check_fields(&variant.fields)?;
             }
+            check_discriminants(data)?;
         }
         Data::Union(_) => return Err(Error::new_spanned(&item.ident, "a key cannot be a union")),
     }
@@ -42,6 +43,26 @@ pub(crate) fn expand(item: &DeriveInput, durable: &TokenStream) -> Result<TokenS
             }
         }
     })
+}
+
+/// A derived `Ord` compares discriminants, and a key sorts by the order of the declaration.
+fn check_discriminants(data: &DataEnum) -> Result<()> {
+    let mut previous = None;
+    for variant in &data.variants {
+        let next = previous.map_or(0, |previous: i128| previous.saturating_add(1));
+        let Some((_, expression)) = &variant.discriminant else {
+            previous = Some(next);
+            continue;
+        };
+        let value = expression.to_token_stream().to_string().replace([' ', '_'], "").parse().ok();
+        if value.is_none() || value <= previous {
+            let rule = "a key's variants sort in the order of their declaration, so its discriminants must be \
+                        decimal numbers that ascend: reorder the variants, or wrap the key in `AsStored`";
+            return Err(Error::new_spanned(expression, rule));
+        }
+        previous = value;
+    }
+    Ok(())
 }
 
 fn check_fields(fields: &Fields) -> Result<()> {

@@ -61,7 +61,7 @@ pub async fn item(wf: Workflow, job: Job) -> Result<(), Failure> {
 /// Each attempt waits for a permit, and holds none during its backoff.
 async fn ask(wf: &Workflow, job: &Job, results: &[String]) -> Result<Answer, Failure> {
     let step = wf.step("model", |step| wf.resource::<Provider>().complete(step, &job.prompt, results));
-    step.queue(MODEL).tenant(&job.tenant).priority(job.priority).await
+    step.repeated().queue(MODEL).tenant(&job.tenant).priority(job.priority).await
 }
 
 async fn call_tool(wf: &Workflow, tool: &str) -> Result<String, Failure> {

@@ -87,7 +87,7 @@ async fn race(node: Arc<Node>, delay_ms: u32) -> sim::Result<Order> {
 
 /// The second build. Its new step comes before those that the orders in flight have recorded.
 async fn notifying_order(wf: Workflow, cart: Cart) -> Result<(), Failure> {
-    let _ = wf.resource::<Outside>().step(&wf, "notify", [wf.key()]).uncancellable().await;
+    let _ = wf.resource::<Outside>().step(&wf, "notify", [wf.key()]).added().uncancellable().await;
     order(wf, cart).await
 }
 

@@ -15,6 +15,11 @@ pub(super) struct Exception {
 
 pub(super) const EXCEPTIONS: &[Exception] = &[
     Exception {
+        heading: "A step whose name repeats needs an `input`",
+        file: "examples/agents/src/jobs.rs",
+        edits: &[("step.queue(MODEL)", "step.repeated().queue(MODEL)")],
+    },
+    Exception {
         heading: "The key of a map or an index implements `SortKey`",
         file: "docs/pages/changed-types.md",
         edits: &[

@@ -171,7 +171,8 @@ async fn a_divergence_is_shown_and_accepted(place: &Place, node: &Node<'_>, shop
     }
     assert_eq!(data(node, "count payrolls --status open").await, json!({"count": 2}));
     assert_eq!(data(node, "list payrolls --status open").await["runs"].as_array().unwrap().len(), 2);
-    assert_eq!(data(node, "accept payrolls --status paused --prefix m --yes").await["changed"], 1);
+    assert_eq!(data(node, "accept payrolls --status paused --prefix m --yes").await["changed"], 0);
+    data(node, "accept payrolls may").await;
     assert_eq!(data(node, "result payrolls may").await, json!({"result": null}));
     a_rejected_signal_is_reported_until_it_is_discarded(node, shop).await;
 

@@ -22,6 +22,10 @@ struct Seat { row: u16, letter: char } //~ use a tuple struct
 
 #[derive(Serialize, Deserialize, SortKey)]
 #[serde(crate = "clusterluck::genserver::__private::serde")]
+enum Priority { High = 3, Low = 1 } //~ reorder the variants
+
+#[derive(Serialize, Deserialize, SortKey)]
+#[serde(crate = "clusterluck::genserver::__private::serde")]
 #[serde(untagged)] //~ wrap it in `AsStored`
 enum Id {
     Number(u64),

@@ -240,10 +240,8 @@ async fn the_check_before_a_deploy_finds_the_same_runs_in_a_cluster_and_in_its_b
         App::new().workflow_with(ORDERS, workflow::Kind::new(audit).build_id("next")).resource(Fee(1))
     };
     let live = audited().check_deploy(node.store()).await.unwrap();
-    assert_eq!(
-        live.to_string(),
-        "1 of 1 unfinished runs would be affected\norders/17 would execute `audit` before it has reached `tip`"
-    );
+    let start = "1 of 1 unfinished runs would be affected\norders/17 would pause: this build begins `audit`, and has not reached `tip`";
+    assert!(live.to_string().starts_with(start), "{live}");
     assert_eq!(audited().check_backup(std::io::Cursor::new(file), scratch.path()).await.unwrap(), live);
     assert!(app().check_deploy(node.store()).await.unwrap().is_clean());
     assert_eq!(

@@ -15,8 +15,6 @@ use values::keys::ordered::elements;
 use values::keys::sorting::{AsStored, ByNumber, ByTime, Descending};
 use values::stored::Value;
 
-use crate::format::encoding::ordered;
-
 /// A type whose equal values are one key of a [`Map`](crate::Map) or an [index](crate::names::Index), and whose ranges have their order.
 ///
 /// Derive it for an enum, a newtype or a tuple struct. Variants sort in the order of their declaration.

@@ -52,7 +52,7 @@ pub enum Action {
     Resume(Resume),
     /// As [`Run::delete`](crate::Run::delete).
     Delete,
-    /// As [`Run::accept`](crate::Run::accept). It leaves a run paused whose input has an unknown field.
+    /// As [`Run::accept`](crate::Run::accept). It accepts only that a deploy has changed a run's operations, and leaves any other run paused.
     Accept,
     /// As [`Run::discard_set_aside`](crate::Run::discard_set_aside).
     DiscardSetAside,

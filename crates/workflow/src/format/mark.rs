@@ -75,6 +75,9 @@ pub(crate) struct Mark {
     /// Its build had reached all stored operations. Only a journal that an older release may have executed needs this.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_guarded: bool,
+    /// The function has declared that runs in flight shall execute it.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_added: bool,
     /// For a note that narrows the acceptance to which it refers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) omissions: Option<Box<Omissions>>,

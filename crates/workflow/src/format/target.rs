@@ -37,6 +37,9 @@ pub(crate) struct Target {
     /// Of its messages or its value. Only the order of maps and hash sets does not count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     exact: Option<u32>,
+    /// Of a transaction's keys, each with its method. Journals from below version 6 of the store lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    methods: Option<u32>,
     /// Of an input: which of its values belong to one element, and the position of each value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     layout: Option<(u32, u32)>,
@@ -71,11 +74,12 @@ impl Target {
         json_text: impl Fn(&Tagged) -> Option<String>,
     ) -> Self {
         let (mut parts, mut text, mut order, mut arguments) = (Parts::default(), String::new(), 0, 0_u64);
-        let mut exact = 0_u64;
+        let (mut exact, mut methods) = (0_u64, 0_u64);
         for (key, message) in calls {
             parts.add_key(key);
             order = xxh3_64_with_seed(key.as_bytes(), order);
             let seed = xxh3_64_with_seed(message.tag.as_bytes(), xxh3_64(key.as_bytes()));
+            methods = methods.wrapping_add(seed);
             let bytes = message.body.iter().map(|byte| xxh3_64_with_seed(&[*byte], seed));
             arguments = bytes.fold(arguments.wrapping_add(seed), u64::wrapping_add);
             // A JSON text may have a hash set in any order.
@@ -86,7 +90,8 @@ impl Target {
                 text.extend([if text.is_empty() { "" } else { ", " }, &message.tag, " ", key]);
             }
         }
-        Self { order, arguments, exact: Some(exact as u32), ..parts.into_target(&text) }
+        let methods = policy.identifies_items.then_some(methods as u32);
+        Self { order, arguments, exact: Some(exact as u32), methods, ..parts.into_target(&text) }
     }
 
     /// The run that is started or signalled, as `kind/key`, and its input or signal.
@@ -174,6 +179,7 @@ impl Target {
             self.layout.zip(new.layout).unwrap_or_default();
         let is_reordered = self.order != new.order || old_positions != positions;
         if old_grouping != grouping
+            || self.methods.zip(new.methods).is_some_and(|(old, new)| old != new)
             || (is_reordered && result.is_some_and(|result| has_order(&result.tree())))
         {
             Some(Mismatch::Target)
@@ -182,6 +188,19 @@ impl Target {
         } else {
             (is_same_build && self.has_other_arguments(new)).then_some(Mismatch::Arguments)
         }
+    }
+
+    pub(crate) fn has_same_keys(&self, new: &Self) -> bool {
+        self.whole == new.whole
+    }
+
+    /// Whether `new` has lost a field and gained another. So does another variant of an enum, or another key of a map.
+    pub(crate) fn has_replaced_field(&self, new: &Self) -> bool {
+        let new_parts = || new.parts.iter().chain(&new.further_parts);
+        let has_all_parts = self.sums_without(&self.parts) == (0, 0) && self.is_outline == new.is_outline;
+        has_all_parts
+            && self.parts.iter().any(|old| new_parts().all(|new| new.0 != old.0))
+            && new_parts().any(|new| self.parts.iter().all(|old| old.0 != new.0))
     }
 
     /// The hash of its messages or its value. Journals of release 0.1.4 lack it.
@@ -256,6 +275,7 @@ impl Parts {
             order: 0,
             arguments: 0,
             exact: None,
+            methods: None,
             layout: None,
             is_outline: false,
             further_parts: parts.collect(),

@@ -89,7 +89,7 @@ impl<'a, T> Operation<'a, T> {
     /// }
     /// ```
     ///
-    /// A run still pauses if its result keeps the function from a recorded operation. Remove this before you rename the operation.
+    /// A run still pauses if its result keeps the function from a recorded operation.
     pub fn added(mut self) -> Self {
         self.options.is_added = true;
         self

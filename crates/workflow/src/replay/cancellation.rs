@@ -32,7 +32,7 @@ impl Replay {
         let waits = self.waits.values().filter(|wait| wait.is_open() && wait.is_cancellable);
         let ids = waits.map(|wait| &wait.id).filter(|id| is_first || (id.policy.cancellation_stays && stays));
         let must_end_itself = |stored: &Pending| stored.is_cancelling() || stored.is_sent();
-        let is_added = |id: &Id| self.guard.is_catching_up && self.waits[&id.name].is_added;
+        let is_added = |id: &Id| self.guard.is_catching_up && id.mark.is_added;
         let is_spared = |id| self.is_inserted(id) || is_added(id);
         ids.filter(|id| !is_spared(id) && !self.stored(id).is_some_and(must_end_itself)).cloned().collect()
     }

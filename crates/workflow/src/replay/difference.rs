@@ -64,6 +64,8 @@ pub(super) struct Change {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Response {
     /// It goes on.
+    Ignore,
+    /// It goes on, and reports the difference.
     Warn,
     /// It pauses until a build fits the journal.
     Pause,
@@ -75,10 +77,14 @@ pub(super) enum Response {
 
 impl Difference {
     pub(super) fn response(&self, policy: Policy) -> Response {
-        use Response::{Pause, PauseAndAsk, PauseAndBlame, Warn};
+        use Response::{Ignore, Pause, PauseAndAsk, PauseAndBlame, Warn};
 
         let (strict, lenient) = match self {
             Self::Target(change) => match change {
+                // A deploy may change the arguments of a single call.
+                Change { mismatch: Mismatch::Arguments, is_own: false, is_in_loop: false, .. } => {
+                    (Ignore, Ignore)
+                }
                 Change { mismatch: Mismatch::Unverified, .. }
                 | Change { mismatch: Mismatch::Arguments | Mismatch::Order, is_in_loop: false, .. } => {
                     (Warn, Warn)
@@ -98,7 +104,7 @@ impl Difference {
         if policy.pauses_on_divergence { strict } else { lenient }
     }
 
-    /// Whether an added operation may explain it.
+    /// Whether a deploy has changed the operations. An added one may explain that.
     pub(super) fn is_of_deploy(&self) -> bool {
         matches!(self, Self::ChangedPath { .. } | Self::LostPatch { .. })
     }
@@ -127,7 +133,8 @@ impl fmt::Display for Difference {
         formatter.write_str(&match self {
             Self::Target(Change { name, nth, mismatch, is_own, old, new, .. }) => {
                 let change = match (mismatch, is_own) {
-                    (Mismatch::Arguments, _) => format!("has other arguments in a replay: {LOOK_FOR}"),
+                    (Mismatch::Arguments, false) => format!("has other arguments in this build: {ROLL_BACK}"),
+                    (Mismatch::Arguments, true) => format!("has other arguments in a replay: {LOOK_FOR}"),
                     (Mismatch::Unverified, _) => format!("was for {old}, and is for {new} in this build, with too many fields to compare"),
                     (Mismatch::Target | Mismatch::Order, true) => format!("was for {old}, and is for {new} in a replay: {LOOK_FOR}"),
                     (Mismatch::Target | Mismatch::Order, false) => format!("was for {old}, and is for {new} in this build: {ROLL_BACK}"),

@@ -22,6 +22,8 @@ pub(super) struct Guard {
     pub(super) concern: Option<Concern>,
     /// By the place of an acceptance, that of the latest result when the function came to its concern.
     used_acceptances: BTreeMap<usize, usize>,
+    /// The pause is for operations that a deploy has changed.
+    pub(super) is_of_deploy: bool,
     /// The pause follows from a resume.
     pub(super) awaits_choices: bool,
     /// The first one that the server does not have yet.
@@ -105,7 +107,8 @@ impl Replay {
         if let Some(deferred) = self.guard.deferred_mismatches.remove(&id.name) {
             self.enforce(&deferred);
         }
-        let Some(difference) = self.changed_target(id).or_else(|| self.moved_arguments(id)) else { return };
+        let difference = self.changed_target(id).or_else(|| self.other_subject(id));
+        let Some(difference) = difference.or_else(|| self.moved_input(id)) else { return };
         if let Difference::Target(change) = &difference {
             let in_loop = Difference::Target(Change { is_in_loop: true, ..change.clone() });
             if in_loop.response(self.setup.policy) != difference.response(self.setup.policy) {
@@ -146,9 +149,19 @@ impl Replay {
         let follows_new_result = place.is_some_and(|place| {
             self.history.resumes_before(place) < self.history.resumes_before(self.cursor.latest)
         });
+        // In a loop they are all that tells one call of a key from the next.
+        let counts_arguments = id.policy.identifies_items && id.sort.commits_with_entry();
         let mismatch = match new.map(|new| (new, old.mismatch(new, is_own, result))) {
             None => Mismatch::Target,
             Some((new, None)) if follows_new_result && old.has_other_arguments(new) => Mismatch::Arguments,
+            Some((new, None)) if id.policy.identifies_items && old.has_replaced_field(new) => {
+                Mismatch::Target
+            }
+            Some((new, None))
+                if counts_arguments && old.has_same_keys(new) && old.has_other_arguments(new) =>
+            {
+                Mismatch::Arguments
+            }
             Some((_, mismatch)) => mismatch?,
         };
         if self.is_target_accepted(id, place, mark) {
@@ -168,7 +181,9 @@ impl Replay {
             old: old.text.clone(),
             new: new.map_or_else(|| "no input".to_owned(), |new| new.text.clone()),
         };
-        Some(match follows_new_result || (is_before_resume && mismatch != Mismatch::Unverified) {
+        let may_be_of_deploy =
+            mismatch == Mismatch::Unverified || (mismatch == Mismatch::Arguments && !is_own);
+        Some(match follows_new_result || (is_before_resume && !may_be_of_deploy) {
             true if !is_divergence => Difference::TargetAfterResume(change, self.remedy(id)),
             _ => Difference::Target(change),
         })
@@ -196,7 +211,7 @@ impl Replay {
     }
 
     /// `place` and `mark` are those of the stored operation. A later resume may change the target again, which nobody has accepted.
-    fn is_target_accepted(&self, id: &Id, place: Option<usize>, mark: &Mark) -> bool {
+    pub(super) fn is_target_accepted(&self, id: &Id, place: Option<usize>, mark: &Mark) -> bool {
         self.history.accepted_differences().any(|(note, concern)| {
             (mark.is_accepted || place.is_some_and(|place| place < note))
                 && concern.is_none_or(|concern| concern.covers_target(&id.name, id.nth))
@@ -222,11 +237,14 @@ impl Replay {
     }
 
     pub(super) fn enforce(&mut self, difference: &Difference) {
+        let was_running = self.end().is_none();
         self.respond(difference.response(self.setup.policy), difference.concern(), difference.to_string());
+        self.guard.is_of_deploy |= was_running && self.end().is_some() && difference.is_of_deploy();
     }
 
     fn respond(&mut self, response: Response, concern: Concern, reason: String) {
         match response {
+            Response::Ignore => return,
             Response::Warn => return self.warn(reason),
             _ if self.end().is_some() => return,
             Response::Pause => {}

@@ -7,6 +7,7 @@ use super::rules::Rule;
 use super::{End, Replay};
 use crate::format::concern::Concern;
 use crate::format::journal::Id;
+use crate::format::mark::Uses;
 use crate::format::target::{Mismatch, Target};
 
 /// What tells the uses of a step apart, besides an input.
@@ -29,9 +30,9 @@ pub(super) struct Repetition {
 pub(super) struct Items {
     /// In an older journal, the steps that would pause a new run.
     steps_without_input: BTreeSet<String>,
-    /// By name, the hashes of arguments that a use has no longer, and of those that a recorded use has in their place.
-    lost_arguments: BTreeSet<(String, u32)>,
-    gained_arguments: BTreeSet<(String, u32)>,
+    /// By name, the hashes of the inputs that recorded uses have no longer, and of those that they have instead.
+    lost_inputs: BTreeSet<(String, u32)>,
+    gained_inputs: BTreeSet<(String, u32)>,
 }
 
 impl Replay {
@@ -53,7 +54,7 @@ impl Replay {
         } else if *nth == 1 && action.is_none() && self.is_first_use_unknown(id) {
             let reason = format!(
                 "the first use of `{name}` was recorded without an input, so the second may be for the same item: \
-                 give the added use another name, or check the first and accept"
+                 check which item that was, and accept. If a deploy has added a use, give that another name"
             );
             self.pause_unless_accepted(Concern::Targets(name.clone()), reason);
         }
@@ -66,39 +67,57 @@ impl Replay {
         is_new && first.is_some_and(|first| first.mark.target.is_none() && first.mark.undoes.is_none())
     }
 
-    /// A deploy may change the arguments of a call. But if one use has those that another use had, the loop has another order.
-    pub(super) fn moved_arguments(&mut self, id: &Id) -> Option<Difference> {
+    /// An operation of an undo action stands for the uses that it reverses, in place of an input.
+    pub(super) fn other_subject(&self, id: &Id) -> Option<Difference> {
+        let new = id.mark.undoes.as_deref().filter(|_| id.policy.identifies_items)?;
+        let place = self.history.result(&id.name, id.nth);
+        let mark = place
+            .map(|place| &self.history.entries()[place].mark)
+            .or(self.stored(id).map(|stored| &stored.mark))?;
+        let old = mark.undoes.as_deref()?;
+        let shown = |reversed: &[Uses]| {
+            let first = reversed.first().filter(|_| !reversed.iter().any(Uses::is_ambiguous))?;
+            Some(format!("`{}#{}`", first.name, first.from + 1))
+        };
+        let change = Change { is_own: self.is_own(mark), ..Change::in_loop(id, shown(old)?, shown(new)?) };
+        let is_other = !old.iter().any(|uses| new.contains(uses));
+        (is_other && !self.is_target_accepted(id, place, mark)).then_some(Difference::Target(change))
+    }
+
+    /// A deploy may add or remove the fields of an input. But if one use has the input that another had, the loop has another order.
+    pub(super) fn moved_input(&mut self, id: &Id) -> Option<Difference> {
         let Id { name, nth, sort, mark, .. } = id;
         let target =
-            mark.target.as_ref().filter(|_| sort.commits_with_entry() && id.policy.identifies_items)?;
+            mark.target.as_ref().filter(|_| sort.has_effect_before_entry() && id.policy.identifies_items)?;
         let recorded = self.history.result(name, *nth).map(|place| &self.history.entries()[place].mark);
         let old = recorded.and_then(|mark| mark.target.as_ref()).and_then(Target::arguments_digest);
         let new = target.arguments_digest().filter(|new| Some(*new) != old)?;
-        let Items { lost_arguments, gained_arguments, .. } = &mut self.items;
-        let mut is_moved = !lost_arguments.is_empty() && lost_arguments.contains(&(name.clone(), new));
+        let Items { lost_inputs, gained_inputs, .. } = &mut self.items;
+        let mut is_moved = !lost_inputs.is_empty() && lost_inputs.contains(&(name.clone(), new));
         if let Some(old) = old {
-            is_moved |= gained_arguments.contains(&(name.clone(), old));
-            lost_arguments.insert((name.clone(), old));
-            gained_arguments.insert((name.clone(), new));
+            is_moved |= gained_inputs.contains(&(name.clone(), old));
+            lost_inputs.insert((name.clone(), old));
+            gained_inputs.insert((name.clone(), new));
         }
         let mut acceptances = self.history.accepted_differences().filter_map(|(_, concern)| concern);
-        (is_moved && !acceptances.any(|concern| concern.covers_target(name, *nth))).then(|| {
-            Difference::Target(Change {
-                name: name.clone(),
-                nth: *nth,
-                sort: *sort,
-                mismatch: Mismatch::Arguments,
-                is_own: false,
-                is_in_loop: true,
-                old: target.text.clone(),
-                new: target.text.clone(),
-            })
-        })
+        let is_accepted = acceptances.any(|concern| {
+            concern.covers_target(name, *nth)
+                || matches!(concern, Concern::Target { name: accepted, .. } if accepted == name)
+        });
+        (is_moved && !is_accepted)
+            .then(|| Difference::Target(Change::in_loop(id, "another item".to_owned(), target.text.clone())))
     }
 
     /// The steps that the function has repeated without an input, in a journal that allows that.
     pub(crate) fn steps_without_input(&self) -> impl Iterator<Item = &str> {
         self.items.steps_without_input.iter().map(String::as_str)
+    }
+}
+
+impl Change {
+    fn in_loop(id: &Id, old: String, new: String) -> Self {
+        let (name, nth, sort) = (id.name.clone(), id.nth, id.sort);
+        Self { name, nth, sort, mismatch: Mismatch::Target, is_own: false, is_in_loop: true, old, new }
     }
 }
 

@@ -33,7 +33,7 @@ impl Replay {
         if self.is_replaying() && self.waiting().next().is_some() {
             let mut difference = self.difference(None);
             self.guard.is_catching_up =
-                self.awaits_added() && difference.take_if(|difference| difference.is_of_deploy()).is_some();
+                difference.take_if(|difference| difference.is_of_deploy() && self.awaits_added()).is_some();
             if difference.is_some() && self.phase != Phase::Overdue {
                 return Rest::MaybeDiverged;
             }
@@ -49,7 +49,15 @@ impl Replay {
 
     /// Whether the function waits for an operation that runs in flight shall execute.
     pub(crate) fn awaits_added(&self) -> bool {
-        self.waits.values().any(|wait| wait.is_added && wait.is_open())
+        let mut added = self.waiting().filter(|id| id.mark.is_added).peekable();
+        // An added operation that was stored at the same place may be this one under an earlier name.
+        let is_renamed = |id: &Id| {
+            let mut unreached = self.stored_after(0).filter(|stored| !self.is_reached(stored));
+            unreached.any(|stored| {
+                stored.mark.is_added && stored.mark.taken == id.mark.taken && !self.history.accepts(&stored)
+            })
+        };
+        added.peek().is_some() && !added.any(is_renamed)
     }
 
     /// The function has stayed at rest since it [seemed to diverge](Rest::MaybeDiverged).

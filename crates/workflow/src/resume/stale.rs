@@ -1,6 +1,6 @@
 //! Kept steps that may have used a result which the resume replaces.
 //!
-//! The replay compares the arguments of calls and the inputs of children and steps. A step without an input has nothing to compare.
+//! The replay compares the arguments of calls and the inputs of children. But a step's closure may use more than its input.
 
 use super::facts::Operation;
 use super::names::exact;
@@ -23,9 +23,8 @@ impl Planner<'_> {
             voided.filter(|place| is_used(&entries[*place]) && !self.compensation.actions.contains(place)),
         );
         let is_unchecked = |step: &&Operation<'_>| {
-            let Entry { sort, mark, .. } = step.entry;
             let is_kept = step.is_recorded() && step.stands && self.fate(step.place) == Fate::Kept;
-            is_kept && sort.runs_work() && mark.target.is_none() && !self.choices.keeps(step.entry)
+            is_kept && step.entry.sort.runs_work() && !self.choices.keeps(step.entry)
         };
         for step in self.facts.all().filter(is_unchecked) {
             let follows = |place: &&usize| match self.facts.operations.get(place) {

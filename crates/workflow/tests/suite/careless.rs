@@ -2,7 +2,7 @@
 
 use sim::SECOND;
 use workflow::names::Signal;
-use workflow::{Failure, Resume, Status, Workflow};
+use workflow::{Action, Failure, Filter, Resume, Status, Workflow};
 
 use super::builds::Site;
 use super::flows::*;
@@ -217,27 +217,129 @@ fn a_map_notices_another_order_of_its_items_also_while_they_run() {
 }
 
 #[test]
-fn a_loop_of_calls_to_one_key_may_get_other_arguments_in_a_deploy_and_no_other_order() {
-    async fn book(wf: Workflow, Outside { counters, .. }: Outside, amounts: [u64; 2]) -> Outcome {
+fn a_call_gets_no_result_of_another_use_after_a_deploy() {
+    /// A negative amount is taken.
+    async fn book(wf: Workflow, Outside { counters, .. }: Outside, amounts: &[i64]) -> Outcome {
         for cents in amounts {
-            wf.call("book", counters.key("ledger").add(cents)).await?;
+            match u64::try_from(*cents) {
+                Ok(cents) => drop(wf.call("book", counters.key("ledger").add(cents)).await?),
+                Err(_) => drop(wf.call("book", counters.key("ledger").take(cents.unsigned_abs())).await?),
+            }
             wf.sleep("pace", 60 * SECOND).await?;
         }
         Ok(String::new())
     }
-    for (new, status, sum) in [([11, 21], Status::Completed, 31), ([20, 10], Status::Paused, 10)] {
+    for (new, reason) in [
+        (&[11][..], None),
+        (&[20, 10], Some("has other arguments in this build")),
+        (&[20, 30], Some("has other arguments in this build")),
+        (&[-10], Some("is for take counters/ledger")),
+    ] {
         on_strict(
-            |wf, outside, _| book(wf, outside, [10, 20]),
+            |wf, outside, _| book(wf, outside, &[10, 20, 30]),
             defaults,
             move |site, ran| async move {
                 site.begin("a", 0).await;
                 deploy(&site, &ran, move |wf, outside, _| book(wf, outside, new)).await;
-                assert_eq!(site.after(200, "a").await.status, status);
-                assert_eq!(site.with(async |store| counter(&store, "ledger").add(0).await).await?, sum);
+                let summary = site.after(200, "a").await;
+                match reason {
+                    Some(reason) => assert_paused(&summary, reason),
+                    None => assert_eq!((summary.status, summary.warning), (Status::Completed, None)),
+                }
+                assert_eq!(site.with(async |store| counter(&store, "ledger").add(0).await).await?, 10);
                 Ok(())
             },
         );
     }
+}
+
+#[test]
+fn another_order_does_not_pass_for_a_deploy_that_has_changed_the_fields_of_an_input() {
+    async fn payroll(wf: Workflow, ran: Ran, payees: [&str; 2]) -> Outcome {
+        for payee in payees {
+            let to: serde_json::Value = serde_json::from_str(payee)?;
+            wf.step("pay", async |_| Ok(ran.note(payee))).input(&(7, to)).await?;
+            wf.sleep("pace", 60 * SECOND).await?;
+        }
+        Ok(String::new())
+    }
+    for [one, other] in
+        [[r#"{"Employee":1}"#, r#"{"Vendor":2}"#], [r#"{"cents":1}"#, r#"{"cents":1,"bonus":2}"#]]
+    {
+        on_strict(
+            move |wf, Outside { ran, .. }, _| payroll(wf, ran, [one, other]),
+            defaults,
+            move |site, ran| async move {
+                site.begin("a", 0).await;
+                deploy(&site, &ran, move |wf, Outside { ran, .. }, _| payroll(wf, ran, [other, one])).await;
+                assert_paused(&site.after(200, "a").await, "of `pay` was for");
+                assert_eq!(ran.all(), [one]);
+                Ok(())
+            },
+        );
+    }
+}
+
+#[test]
+fn a_deploy_that_adds_an_undo_action_while_the_saga_unwinds_refunds_nobody_twice() {
+    async fn batch(wf: Workflow, ran: Ran, refunded: &[&str]) -> Outcome {
+        let (wf, ran) = (&wf, &ran);
+        let saga = wf.saga();
+        saga.run(async {
+            for person in ["ada", "bob", "cy"] {
+                let charge = wf.step("charge", async |_| Ok(())).input(person);
+                let refund = async move {
+                    wf.step("refund", async |_| Ok(ran.note(person))).await?;
+                    wf.sleep("pace", 60 * SECOND).await
+                };
+                if refunded.contains(&person) {
+                    saga.with_undo(charge, refund).await?
+                } else {
+                    charge.await?
+                }
+            }
+            Err("no".into())
+        })
+        .await
+    }
+    on_strict(
+        |wf, Outside { ran, .. }, _| batch(wf, ran, &["ada", "bob"]),
+        defaults,
+        async |site, ran| {
+            site.begin("a", 0).await;
+            deploy(&site, &ran, |wf, Outside { ran, .. }, _| batch(wf, ran, &["ada", "bob", "cy"])).await;
+            assert_paused(&site.after(200, "a").await, "was for `charge#2`, and is for `charge#3`");
+            assert_eq!(ran.all(), ["bob"]);
+            Ok(())
+        },
+    );
+}
+
+#[test]
+fn one_command_accepts_a_deploy_and_no_other_pause() {
+    async fn order(wf: Workflow, ran: Ran, words: &'static str) -> Outcome {
+        if wf.key() == "refund" {
+            let saga = wf.saga();
+            saga.undo(wf.step("refund", async |_| Err(Failure::permanent("down"))));
+            return saga.run(async { Err("no".into()) }).await;
+        }
+        script(wf, ran, words).await
+    }
+    on_strict(
+        |wf, Outside { ran, .. }, _| order(wf, ran, "log ?go"),
+        defaults,
+        async |site, ran| {
+            site.begin("a", 0).await;
+            site.begin("refund", 0).await;
+            deploy(&site, &ran, |wf, Outside { ran, .. }, _| order(wf, ran, "?go")).await;
+            assert_eq!(site.after(5, "a").await.status, Status::Paused);
+            let paused = Filter::new().status(Status::Paused);
+            site.with(async |store| flows(&store).matching(paused).apply(&Action::Accept).await).await?;
+            assert_eq!(site.after(1, "a").await.status, Status::Waiting);
+            assert_paused(&site.after(0, "refund").await, "an undo action has failed");
+            Ok(())
+        },
+    );
 }
 
 #[test]
@@ -300,7 +402,7 @@ fn a_resume_asks_about_a_kept_step_that_may_have_used_a_repeated_result() {
         let saga = wf.saga();
         saga.run(async {
             let reservation = saga.with_undo(reserve, wf.step("release", async |_| Ok(()))).await?;
-            let label = wf.step("label", async |_| Ok(reservation)).await?;
+            let label = wf.step("label", async |_| Ok(reservation)).input("parcel 1").await?;
             let ship = async |_| if reservation > 1 { Ok(()) } else { Err(Failure::permanent("no carrier")) };
             wf.step("ship", ship).await?;
             Ok(format!("{reservation} {label}"))

@@ -73,6 +73,25 @@ fn a_cancellation_lets_an_added_step_pass_so_that_the_saga_refunds() {
 }
 
 #[test]
+fn an_added_step_that_is_renamed_does_not_run_again() {
+    async fn order(wf: Workflow, ran: Ran, name: &str) -> Outcome {
+        ran.step(&wf, name).added().await?;
+        wf.receive(Signal::named("go")).await.map(|()| String::new())
+    }
+    on_strict(
+        |wf, Outside { ran, .. }, _| order(wf, ran, "audit"),
+        defaults,
+        async |site, ran| {
+            site.begin("a", 0).await;
+            deploy(&site, &ran, |wf, Outside { ran, .. }, _| order(wf, ran, "review")).await;
+            assert_paused(&site.after(1, "a").await, "has not reached `audit`");
+            assert_eq!(ran.all(), ["audit"]);
+            Ok(())
+        },
+    );
+}
+
+#[test]
 fn a_poll_and_the_undo_actions_of_a_loop_need_no_input() {
     async fn batch(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         let saga = wf.saga();

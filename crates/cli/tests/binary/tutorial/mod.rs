@@ -108,7 +108,7 @@ $ status "$shop/waiting?after=nonsense"
 "#;
 
 async fn notifying_order(wf: Workflow, cart: Cart) -> Result<(), Failure> {
-    let _ = wf.resource::<Outside>().step(&wf, "notify", [wf.key()]).uncancellable().await;
+    let _ = wf.resource::<Outside>().step(&wf, "notify", [wf.key()]).added().uncancellable().await;
     shop::order::order(wf, cart).await
 }
 
