@@ -259,7 +259,10 @@ fn a_waiting_task_is_withdrawn_when_a_new_build_does_not_reach_it() {
         site.begin("a", 1).await;
         site.pass(1).await;
         site.deploy("second").await;
-        site.pass(15).await;
+        assert!(site.after(15, "a").await.is_acceptable);
+        assert_eq!(site.queue().await.waiting, 0);
+        site.with("a", |run| run.accept()).await;
+        site.pass(1).await;
         assert_eq!(site.queue().await.waiting, 1);
         Ok(())
     });

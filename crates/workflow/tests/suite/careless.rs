@@ -334,7 +334,8 @@ fn one_command_accepts_a_deploy_and_no_other_pause() {
             deploy(&site, &ran, |wf, Outside { ran, .. }, _| order(wf, ran, "?go")).await;
             assert_eq!(site.after(5, "a").await.status, Status::Paused);
             let paused = Filter::new().status(Status::Paused);
-            site.with(async |store| flows(&store).matching(paused).apply(&Action::Accept).await).await?;
+            let tally = site.with(async |store| flows(&store).matching(paused).apply(&Action::Accept).await);
+            assert_eq!(tally.await?.unchanged, 1);
             assert_eq!(site.after(1, "a").await.status, Status::Waiting);
             assert_paused(&site.after(0, "refund").await, "an undo action has failed");
             Ok(())

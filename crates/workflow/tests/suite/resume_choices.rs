@@ -25,7 +25,7 @@ async fn reserving(wf: Workflow, Outside { ran, flows, .. }: Outside, input: u64
 fn an_operation_whose_input_has_changed_pauses_the_run() {
     on_strict(reserving, defaults, async |site, ran| {
         site.fail(&ran, "ship", 0).await;
-        site.resume("a", Resume::new()).await?;
+        site.resume("a", Resume::new().keep("label")).await?;
         assert_paused(&site.after(5, "a").await, "`label` was for 1 before the resume, and is for 2 now");
         assert_eq!(site.resume("a", Resume::new().repeat("label")).await?.renewed, ["label"]);
         assert_paused(&site.after(5, "a").await, "resume it with `repeat send`");
@@ -40,7 +40,7 @@ fn an_operation_whose_input_has_changed_pauses_the_run() {
 fn the_operator_may_repeat_in_advance_or_accept_the_old_result() {
     on_strict(reserving, defaults, async |site, ran| {
         site.fail(&ran, "ship", 0).await;
-        site.resume("a", Resume::new().repeat("send")).await?;
+        site.resume("a", Resume::new().repeat("send").keep("label")).await?;
         assert!(site.after(5, "a").await.is_acceptable && site.accept("a").await);
         assert_eq!(site.result("a").await?, "shipped 2");
         assert_eq!(effects(&ran), "label ship release ship'");

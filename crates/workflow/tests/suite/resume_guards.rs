@@ -281,7 +281,7 @@ fn each_changed_input_is_accepted_by_itself_and_for_one_resume() {
         ran.note("break ship");
         site.fail(&ran, "ship", 0).await;
         for _ in 0..2 {
-            site.resume("a", Resume::new()).await?;
+            site.resume("a", Resume::new().keep("label").keep("invoice")).await?;
             for reason in ["`label` was for 1", "`invoice` was for 1"] {
                 assert_paused(&site.after(5, "a").await, reason);
                 assert!(site.accept("a").await);

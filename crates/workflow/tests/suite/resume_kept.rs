@@ -65,7 +65,7 @@ async fn labels(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
 fn a_pause_offers_to_repeat_only_the_round_that_has_changed() {
     on_strict(labels, defaults, async |site, ran| {
         site.fail(&ran, "ship", 0).await;
-        site.resume("a", Resume::new().repeat("number#2").keep("book")).await?;
+        site.resume("a", Resume::new().repeat("number#2").keep("book").keep("label")).await?;
         assert_paused(&site.after(5, "a").await, "`repeat label#2`");
         Ok(())
     });
@@ -75,7 +75,7 @@ fn a_pause_offers_to_repeat_only_the_round_that_has_changed() {
 fn no_copy_of_the_function_gets_a_result_that_a_pause_has_withheld() {
     on_strict(labels, defaults, async |site, ran| {
         site.fail(&ran, "ship", 0).await;
-        site.resume("a", Resume::new().repeat("number#2").repeat("book#2")).await?;
+        site.resume("a", Resume::new().repeat("number#2").repeat("book#2").keep("label")).await?;
         assert_paused(&site.after(5, "a").await, "before the resume");
         site.resume("a", Resume::new().repeat("label").keep("book")).await?;
         site.result("a").await?;
@@ -126,7 +126,7 @@ fn a_dry_run_names_a_deadline_that_passes_before_the_resume() {
 fn a_repetition_that_ends_a_pause_has_its_deadline_checked() {
     on_strict(urgent, defaults, async |site, ran| {
         site.fail(&ran, "mail", 0).await;
-        site.resume("a", Resume::new().repeat("number")).await?;
+        site.resume("a", Resume::new().repeat("number").keep("ship")).await?;
         assert_paused(&site.after(30, "a").await, "`repeat ship`");
         site.resume("a", Resume::new().repeat("ship")).await?;
         assert_paused(&site.after(5, "a").await, "`repeat start#1`");

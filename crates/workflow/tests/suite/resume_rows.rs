@@ -268,7 +268,7 @@ fn a_deadline_that_has_passed_gets_a_new_time_or_is_asked_about() {
             let mut choices = Resume::new();
             if mails > 0 {
                 assert_refused(site.resume("a", Resume::new()).await, "`repeat charged#1` for a new time");
-                choices = choices.repeat("charged#1");
+                choices = choices.repeat("charged#1").keep("mail");
             }
             let resumed = site.resume("a", choices).await?;
             assert_eq!(resumed.details.passed_deadlines, ["deadline"]);

@@ -55,7 +55,9 @@ fn any_three_constructs_nest() {
                     3 => "m[0]/",
                     _ => "",
                 });
-                assert_eq!(run.journal().take(2).await?[1].1.name, scopes.concat() + "wait", "{digits:?}");
+                let mut names = run.journal().take(5).await?.into_iter().map(|(_, entry)| entry.name);
+                let first = names.find(|name| name != "input" && !name.ends_with("[]"));
+                assert_eq!(first.unwrap(), scopes.concat() + "wait", "{digits:?}");
             }
             Ok(())
         })

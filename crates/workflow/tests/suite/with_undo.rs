@@ -16,7 +16,7 @@ async fn post(wf: &Workflow, ran: &Ran, name: &str, item: u64) -> Result<(), Fai
         pass(1).await;
         Ok(())
     });
-    step.await
+    step.input(&item).await
 }
 
 async fn book<'a>(wf: &'a Workflow, saga: &Saga<'a>, ran: &'a Ran, item: u64) -> Result<(), Failure> {
