@@ -168,7 +168,7 @@ def test_bad_input_is_rejected_and_changes_nothing(client: Client, orders: Workf
     with pytest.raises(InputDiffers):
         run.execute(Order("rye"))
     with pytest.raises(CallFailed, match="unknown field `dry_run`"):
-        orders["other"].start({"sku": "oats", "dry_run": True})
+        orders["other"].start({"sku": "oats", "count": 1, "dry_run": True})
     assert orders.matching(status="open", prefix="unknown").count() == 0
     assert (run.discard_set_aside(), orders.matching(status="paused", prefix="oats").accept().changed) == (False, 0)
     with pytest.raises(CallFailed, match="has no signal `shiped`"):

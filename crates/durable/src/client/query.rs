@@ -44,7 +44,8 @@ use crate::format::wire::Table;
 #[must_use = "nothing is read until `next` or `take` is awaited"]
 pub struct Query<K, V, O = Ordered> {
     reader: RowReader,
-    rows: PhantomData<fn() -> (K, V, O)>,
+    rows: PhantomData<fn() -> (K, V)>,
+    order: PhantomData<fn() -> O>,
 }
 
 /// The first elements of the keys of an index.
@@ -71,7 +72,7 @@ impl ParsedPrefix {
 impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
     pub(crate) fn new(client: Arc<Client>, table: Result<Table, Error>) -> Self {
         let reader = RowReader::new(client, table, KeyModel::of::<K>(), KeyType::reading::<K>());
-        Self { reader, rows: PhantomData }
+        Self { reader, rows: PhantomData, order: PhantomData }
     }
 
     /// Leaves the rows with keys in this range.
@@ -104,7 +105,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
     /// A query of [`AsStored`](crate::AsStored) keys needs it.
     pub fn in_stored_order(mut self) -> Query<K, V> {
         self.reader.selection = self.reader.selection.in_stored_order();
-        Query { reader: self.reader, rows: PhantomData }.restart()
+        Query { reader: self.reader, rows: PhantomData, order: PhantomData }.restart()
     }
 
     /// Begins after the row of a [`cursor`](Self::cursor). That of another collection, index or store fails as [`Error::Invalid`].

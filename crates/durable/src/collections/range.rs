@@ -29,7 +29,8 @@ pub struct Rows<'a, K, V, O = Ordered> {
     scan: Option<Box<Scan>>,
     check_key: CheckKey,
     settle: Settle<V>,
-    entries: PhantomData<fn() -> (K, V, O)>,
+    entries: PhantomData<fn() -> (K, V)>,
+    order: PhantomData<fn() -> O>,
 }
 
 impl<'a, K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned, O> Rows<'a, K, V, O> {
@@ -50,6 +51,7 @@ impl<'a, K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned, O> Ro
             check_key: keys::check::<K>,
             settle: elements::settle,
             entries: PhantomData,
+            order: PhantomData,
         }
     }
 }
@@ -69,7 +71,7 @@ impl<'a, K: DeserializeOwned, V: DeserializeOwned, O> Rows<'a, K, V, O> {
     pub fn in_stored_order(self) -> Rows<'a, K, V> {
         let Self { handle, model, rest, check_key, settle, .. } = self;
         let rest = rest.map(Selection::in_stored_order);
-        Rows { handle, model, rest, scan: None, check_key, settle, entries: PhantomData }
+        Rows { handle, model, rest, scan: None, check_key, settle, entries: PhantomData, order: PhantomData }
     }
 
     /// The next key and its value, or `None` at the end.

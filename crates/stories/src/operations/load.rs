@@ -63,7 +63,7 @@ impl Load {
         match self.world.random().below(12) {
             0 | 1 => drop(run.cancel().await),
             2 | 3 => drop(run.terminate().await),
-            4..=6 => self.note_refusal(run.resume().await.err()),
+            4..=6 => self.note_refusal(run.resume_with(keeping_steps()).await.err()),
             7 | 8 => {
                 self.job(key, |job| job.rewinds += 1);
                 let _unless_it_has_not_ended = run.rewind("mail").await;
@@ -93,7 +93,7 @@ impl Load {
                 2 => queue.set_tenant_limits("a", Limits::new().concurrency(1)).await,
                 3 => {
                     let failed = store.get(JOBS).matching(Filter::new().status(Status::Failed));
-                    let tally = failed.apply(&Action::Resume(Resume::new())).await;
+                    let tally = failed.apply(&Action::Resume(keeping_steps())).await;
                     self.note_refusal(
                         tally.ok().and_then(|mut tally| tally.refusals.pop()).map(|(_, error)| error),
                     );
@@ -108,7 +108,7 @@ impl Load {
 
     async fn repeat_invoices(&self, store: &Caller) {
         let paused = store.get(JOBS).matching(Filter::new().status(Status::Paused));
-        let tally = paused.apply(&Action::Resume(Resume::new().repeat(INVOICE))).await;
+        let tally = paused.apply(&Action::Resume(Resume::new().repeat(INVOICE).keep("mail"))).await;
         self.note_refusal(tally.ok().and_then(|mut tally| tally.refusals.pop()).map(|(_, error)| error));
     }
 
@@ -136,7 +136,7 @@ impl Load {
         // A run that was terminated while its saga unwound fails once more, and so may its child.
         for _ in 0..RESUMES_MAX {
             for (key, _) in last.iter().filter(|(_, standing)| standing.status != Status::Completed) {
-                self.note_refusal(store.get(JOBS).key(key).resume().await.err());
+                self.note_refusal(store.get(JOBS).key(key).resume_with(keeping_steps()).await.err());
             }
             last = self.await_ends(&store).await?;
         }
@@ -205,6 +205,11 @@ impl Load {
     pub(super) fn shared(&self) -> MutexGuard<'_, Shared> {
         self.shared.lock().expect("nothing panics under it")
     }
+}
+
+/// A resume asks about the steps after the charge. The input of the invoice then shows whether it is for an earlier one.
+fn keeping_steps() -> Resume {
+    Resume::new().keep(INVOICE).keep("mail")
 }
 
 const COMMANDS: usize = 5;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use clusterluck::durable::Caller;
 use clusterluck::host;
 use clusterluck::sim::{self, Random, SECOND, World};
-use clusterluck::workflow::{Error, Run, Sort, Status, Summary};
+use clusterluck::workflow::{Error, Resume, Run, Sort, Status, Summary};
 use tokio::task::JoinSet;
 
 use super::check::{Job, Observed};
-use super::service::{Flaw, JOBS, Order, Results, WORK, Work};
+use super::service::{CHECKSUM, Flaw, JOBS, Order, Results, WORK, Work};
 use crate::harness::Stage;
 use crate::holds::{RETRIED, lost_attempts_if_held};
 
@@ -102,7 +102,7 @@ impl Load {
             return;
         }
         self.job(&key, |job| job.may_be_resumed = true);
-        if run.resume().await.is_ok() {
+        if run.resume_with(Resume::new().keep(CHECKSUM)).await.is_ok() {
             host::reached(RESUMED);
         }
     }

@@ -181,6 +181,6 @@ impl Drop for Recording<'_> {
     }
 }
 
-const CHECKSUM: &str = "checksum";
+pub(super) const CHECKSUM: &str = "checksum";
 /// Clocks leap by up to a year, in both directions.
 const DECADE: Duration = Duration::from_secs(10 * 365 * 86_400);

@@ -221,7 +221,7 @@ impl Replay {
                 self.enforce(&Difference::MissedOperation { skipped: entry.name.clone() });
             }
             Some(entry) => {
-                self.enforce(&Difference::ChangedPath { skipped: entry.name.clone(), instead: None })
+                self.enforce(&Difference::ChangedPath { skipped: entry.name.clone(), instead: None });
             }
             None if self.guard.has_caught_up && self.end().is_none() => self.guard.diverged = None,
             None => {}

@@ -2,6 +2,8 @@
 //!
 //! The replay compares the arguments of calls and the inputs of children. But a step's closure may use more than its input.
 
+use std::collections::BTreeMap;
+
 use super::facts::Operation;
 use super::names::exact;
 use super::{Fate, Planner};
@@ -26,9 +28,19 @@ impl Planner<'_> {
             let is_kept = step.is_recorded() && step.stands && self.fate(step.place) == Fate::Kept;
             is_kept && step.entry.sort.runs_work() && !self.choices.keeps(step.entry)
         };
+        // What an earlier resume has repeated lies behind the kept entries. Only the first entries show the function's order.
+        let mut first_places = BTreeMap::new();
+        for (place, entry) in self.facts.history.recorded() {
+            first_places.entry((&entry.name, entry.nth)).or_insert(place);
+        }
+        let first_place = |entry: &Entry| first_places.get(&(&entry.name, entry.nth)).copied();
         for step in self.facts.all().filter(is_unchecked) {
             let follows = |place: &&usize| match self.facts.operations.get(place) {
-                Some(earlier) => !earlier.is_dropped() && self.facts.follows(step, earlier),
+                Some(earlier) => {
+                    let precedes =
+                        earlier.entry.is_inserted || first_place(earlier.entry) < first_place(step.entry);
+                    precedes && !earlier.is_dropped() && self.facts.follows(step, earlier)
+                }
                 // A signal.
                 None => step.after >= **place,
             };

@@ -293,9 +293,9 @@ fn a_deploy_that_adds_an_undo_action_while_the_saga_unwinds_refunds_nobody_twice
                     wf.sleep("pace", 60 * SECOND).await
                 };
                 if refunded.contains(&person) {
-                    saga.with_undo(charge, refund).await?
+                    saga.with_undo(charge, refund).await?;
                 } else {
-                    charge.await?
+                    charge.await?;
                 }
             }
             Err("no".into())

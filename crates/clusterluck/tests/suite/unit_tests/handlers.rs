@@ -112,7 +112,7 @@ async fn request(act: Act, cx: &mut Cx<Account>) -> Result<(), Box<dyn std::erro
         Act::SetFlag => _ = flags.set("bob", 2).await?,
         Act::RemoveFlag => _ = flags.remove("bob").await?,
         Act::Start => _ = runs.key("new").start(&()).await?,
-        Act::Signal => _ = runs.key("bob").send(APPROVAL, &1).await?,
+        Act::Signal => runs.key("bob").send(APPROVAL, &1).await?,
         Act::Cancel => _ = runs.key("bob").cancel().await?,
         Act::Balance => assert_eq!(bob.balance().await?, 100),
         Act::BalanceOnce => assert_eq!(bob.balance().idempotency_key("read").await?, 100),

@@ -94,7 +94,8 @@ impl Upgrade {
     }
 
     async fn finish_all(&self) -> sim::Result<Vec<(String, Summary)>> {
-        for key in self.before.keys().cloned() {
+        for key in self.before.keys() {
+            let key = key.clone();
             self.site.with(async move |store| finish(&run(&store, &key)).await).await?;
         }
         self.summaries_after(40).await

@@ -22,7 +22,9 @@ pub(super) const PACKED: Signal<()> = Signal::named("packed");
 const RATES: Flow<(f64, u128), ()> = Flow::named("rates");
 const METERS: Server<Meter> = Server::named("meters");
 /// No worker takes it.
-const UPLOAD: Task<(Vec<u8>, f64, u128, BTreeMap<(u8, u8), f32>), ()> = Task::named("upload");
+const UPLOAD: Task<Upload, ()> = Task::named("upload");
+
+type Upload = (Vec<u8>, f64, u128, BTreeMap<(u8, u8), f32>);
 
 /// By run, the name and the idempotency key of each request.
 pub(super) type Requests = BTreeMap<String, Vec<(String, String)>>;

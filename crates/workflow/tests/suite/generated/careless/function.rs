@@ -139,7 +139,7 @@ impl<'a> Walk<'a> {
             }
             Shape::Scope(parts) => wf.scope(&part.name, inside(parts)).await?,
             Shape::Patch { old, new } => {
-                inside(if wf.patched(&part.id.to_string()) { new } else { old }).await?
+                inside(if wf.patched(&part.id.to_string()) { new } else { old }).await?;
             }
         }
         Ok(answers)
@@ -164,7 +164,8 @@ impl<'a> Walk<'a> {
         });
         let step = match identity {
             Identity::Nothing => step,
-            Identity::Input => step.input(&item),
+            // Another key of a map resembles a field that a deploy has changed.
+            Identity::Input => step.input(&("item", std::collections::BTreeMap::from([(item, 1)]))),
             Identity::Repeated => step.repeated(),
         };
         let mut reply = self.perform(part, &label, step, undo).await?;

@@ -31,7 +31,9 @@ fn careless_edits_have_no_effect_that_an_operator_has_not_accepted() {
 
 #[test]
 fn changing_orders_and_bare_calls_pause_before_they_do_harm() {
-    check(&[Mistake::Loop, Mistake::Map, Mistake::BareCall], 6, CRASHES, &["paused"]);
+    for incidents in [CRASHES, DEPLOYS] {
+        check(&[Mistake::Loop, Mistake::Map, Mistake::BareCall], 3, incidents, &["paused"]);
+    }
 }
 
 #[test]
