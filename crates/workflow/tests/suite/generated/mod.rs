@@ -49,7 +49,7 @@ enum Operating {
     /// The provider has no outages either.
     Never,
     WithQuestions,
-    /// Only a rewind may ask.
+    /// Only a rewind may ask, or a resume about a kept step of an inner saga.
     WithoutQuestions,
 }
 

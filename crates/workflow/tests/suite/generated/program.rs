@@ -187,6 +187,12 @@ impl Program {
         })
     }
 
+    /// If that saga succeeds, nothing undoes its steps, and a resume keeps them.
+    pub(super) fn has_inner_saga(&self) -> bool {
+        let uses = self.root.uses("");
+        uses.iter().skip(1).any(|(node, _)| matches!(node.shape, Shape::Group(Group::Saga, _)))
+    }
+
     /// The uses of the node with this id.
     pub(super) fn uses_of(&self, id: u64) -> Vec<(&Node, String)> {
         self.root.uses("").into_iter().filter(|(node, _)| node.id == id).collect()

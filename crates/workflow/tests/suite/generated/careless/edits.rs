@@ -96,6 +96,8 @@ pub(super) enum Declared {
 struct Author {
     random: Random,
     ids: u64,
+    /// The guide asks for a patch if a second operation is added at the place of the first.
+    has_declared_added: bool,
 }
 
 impl Edit {
@@ -110,7 +112,7 @@ impl Mistake {
 
 impl Program {
     pub(super) fn new(mistake: Mistake, random: Random) -> Self {
-        let mut author = Author { random, ids: 0 };
+        let mut author = Author { random, ids: 0, has_declared_added: false };
         let mut first = author.parts(4, 2);
         let special = match mistake {
             Mistake::Loop => Some(Shape::Loop(Identity::Nothing, Order::Changing)),
@@ -242,7 +244,10 @@ impl Author {
         };
         if is_careful {
             match (edit, &old[..]) {
-                (Edit::Add, _) if self.random.one_in(2) => new[0].declared = Some(Declared::Added),
+                (Edit::Add, _) if self.random.one_in(2) && !self.has_declared_added => {
+                    self.has_declared_added = true;
+                    new[0].declared = Some(Declared::Added);
+                }
                 (Edit::Rename, [Part { shape: Shape::Step(_) | Shape::Call, declared: None, name, .. }]) => {
                     new[0].declared = Some(Declared::RenamedFrom(name.clone()));
                 }

@@ -264,6 +264,7 @@ impl Operator {
                 if self.class.operating == Operating::WithoutQuestions
                     && answers.target.is_none()
                     && !self.has_rewound
+                    && !(question.contains("may have used the result") && self.case.program.has_inner_saga())
                 {
                     return Err(format!("a saga of pairs has a question: {question}").into());
                 }
