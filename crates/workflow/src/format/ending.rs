@@ -20,6 +20,9 @@ pub(crate) struct Ending {
     pub(crate) held: Vec<Cause>,
     /// Those of them, and the refused calls, that are in other branches than the cause.
     pub(crate) beside: Vec<Cause>,
+    /// The held failures with which a `map` has failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) of_maps: Vec<Cause>,
     /// The sleeps that have ended after losing a race, in ascending order.
     pub(crate) late_sleeps: Vec<usize>,
     /// The sagas that have failed, or have run during a failure, in the order of their ends.

@@ -127,8 +127,7 @@ impl Workflow {
             }
         }
         match failure {
-            // It stands for all items that have failed.
-            Some(first) => Err(execution.lock().replay.trace.blame(first, causes)),
+            Some(first) => Err(execution.lock().replay.trace.fail_map(first, causes)),
             None => Ok(results.into_iter().flatten().collect()),
         }
     }

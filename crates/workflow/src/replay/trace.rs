@@ -30,7 +30,9 @@ pub(crate) struct Trace {
     causes: Vec<Cause>,
     /// For a failure, the last round in which the function got another while it held that one.
     held: BTreeMap<Cause, usize>,
-    /// The last round in which it got one.
+    /// The failures of items with which their maps have failed.
+    of_maps: BTreeSet<Cause>,
+    /// The last round in which the function got a failure.
     blamed_round: usize,
     /// The calls that were refused. A refusal is a value, so nothing shows whether the function still holds it.
     refusals: Vec<Cause>,
@@ -208,11 +210,17 @@ impl Trace {
         self.blame(failure, vec![Cause::Entry(self.last)])
     }
 
-    pub(crate) fn blame(&mut self, failure: Failure, causes: Vec<Cause>) -> Failure {
+    fn blame(&mut self, failure: Failure, causes: Vec<Cause>) -> Failure {
         let failure = failure.caused_by(causes);
         self.failed_round = self.round;
         self.failures.push(failure.clone());
         failure
+    }
+
+    /// The first failure stands for all items that have failed.
+    pub(crate) fn fail_map(&mut self, first: Failure, causes: Vec<Cause>) -> Failure {
+        self.of_maps.extend(&causes);
+        self.blame(first, causes)
     }
 
     /// A saga, an item of a `map` or the function has returned this failure.
@@ -391,6 +399,7 @@ impl Replay {
         Some(Ending {
             entries: self.history.entries().len(),
             causes: causes.clone(),
+            of_maps: held.iter().copied().filter(|cause| self.trace.of_maps.contains(cause)).collect(),
             held,
             beside,
             late_sleeps: self.late_sleeps(),

@@ -380,8 +380,10 @@ impl<'f> Search<'f> {
 
     /// Whether the function has held a failure, and has begun nothing upon it or has failed in another branch. It may yet return it.
     fn may_wait_in_join(&self, failed: Failed<'f>, level: Level) -> bool {
-        // An item returns its failure as a value on purpose.
-        if failed.last.is_in_map() && self.facts.ending.is_some() {
+        // Unless its map has failed with it, an item has returned its failure as a value on purpose.
+        if failed.last.is_in_map()
+            && self.facts.ending.is_some_and(|ending| !ending.of_maps.contains(&failed.id))
+        {
             return false;
         }
         let is_unanswered = || self.followers(failed, level).all(|next| next.after != failed.last.end);

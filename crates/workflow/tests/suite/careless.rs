@@ -397,6 +397,26 @@ fn a_saga_refunds_a_declined_card_only_if_an_earlier_attempt_may_have_charged_it
 }
 
 #[test]
+fn a_resume_asks_about_a_failed_map_that_a_join_has_held() {
+    async fn order(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
+        let fail = |name| wf.step(name, async |_| Err::<(), _>(Failure::permanent("down")));
+        let shipping = async {
+            let shipped = wf.map("parcels", [1], 1, |_| fail("ship")).await;
+            ran.step(&wf, "alert").await.and(shipped)
+        };
+        let billing = async { wf.sleep("later", SECOND).await.and(fail("bill").await) };
+        let (shipped, billed) = tokio::join!(shipping, billing);
+        billed.and(shipped).map(|_| String::new())
+    }
+    with_flows(order, defaults, async |store, _| {
+        run(&store, "a").execute(&0).await.unwrap_err();
+        let question = run(&store, "a").resume().await.unwrap_err().to_string();
+        assert!(question.contains("whether it has handled the failure of `parcels[0]/ship`"), "{question}");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_resume_asks_about_a_kept_step_that_may_have_used_a_repeated_result() {
     async fn parcel(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         let reserve = wf.step("reserve", async |_| Ok(ran.note(wf.key())));
