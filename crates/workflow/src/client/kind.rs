@@ -165,7 +165,7 @@ where
         self
     }
 
-    /// How long a run is kept after its end. Then its key can be started again. A change applies to runs that end later.
+    /// How long a run is kept after its end. Then its key is free for a new run. A change applies to runs that end later.
     ///
     /// By default a run is kept for 30 days, and its key then stays used: a start fails as [`Error::Expired`](crate::Error::Expired).
     pub fn retention(mut self, time: Duration) -> Self {

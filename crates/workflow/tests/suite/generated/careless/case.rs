@@ -136,7 +136,7 @@ impl Case {
         }
         if let Some(gap) = self.gap.take() {
             let started = run.start(&self.customer).await;
-            self.note(&format!("start again: {started:?}"));
+            self.note(&format!("repeated start: {started:?}"));
             self.world.sometimes(true, "repeated start");
             if started == Ok(true) || gap == Gap::Restore {
                 self.status = None;
