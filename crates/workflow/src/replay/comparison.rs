@@ -114,7 +114,7 @@ impl Replay {
     /// The names of those operations, unless an operator has accepted that.
     pub(crate) fn unreached_after(&self, place: usize) -> impl Iterator<Item = &str> {
         let unreached = self.stored_after(place).filter(|stored| !self.is_reached(stored));
-        unreached.filter(|stored| !self.history.accepts(stored)).map(|stored| stored.name)
+        unreached.filter(|stored| !self.accepts(stored)).map(|stored| stored.name)
     }
 
     /// The operations that are recorded after a place, and then the open ones. Those that a resume has displaced are omitted.

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
-use super::comparison::Stored;
 use super::items::Repetition;
 use crate::format::concern::Concern;
 use crate::format::journal::{Entry, Past};
@@ -25,8 +24,9 @@ pub(crate) struct History {
     patches: BTreeMap<String, Patch>,
     /// The place of the latest note that accepts another path, or else of the input.
     accepted: usize,
-    /// The names and numbers of the operations that it covers, once a replay has noted them.
-    omissions: Option<BTreeSet<(String, u64)>>,
+    acceptance: Acceptance,
+    /// The names and numbers of the operations that every build may leave out.
+    omissions: BTreeSet<(String, u64)>,
     /// The place of the latest note of a second cancellation or a resume, or else of the input.
     cancelled_again: usize,
     /// The places of the notes of its resumes.
@@ -52,6 +52,18 @@ struct Name {
     /// The steps that were dropped, and have kept their idempotency keys. Each has the last place before its resume.
     dropped: BTreeMap<u64, (usize, Entry)>,
     repetition: Repetition,
+}
+
+/// The state of the latest acceptance of another path.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Acceptance {
+    /// It covers the omissions, which a replay has noted. A run without an acceptance has none.
+    #[default]
+    Narrowed,
+    /// It covers all that was stored before it, but only for its own build.
+    Open,
+    /// The same, after an open acceptance of another build.
+    Renewed,
 }
 
 /// The part of a journal from the first entry that a resume has voided up to its note. A replay passes it in another order.
@@ -108,8 +120,12 @@ impl History {
                 None => {
                     self.acceptances.push(place);
                     if entry.accepts_path() {
+                        self.acceptance = match self.acceptance {
+                            Acceptance::Narrowed => Acceptance::Open,
+                            same if self.entries[self.accepted].build() == entry.build() => same,
+                            _ => Acceptance::Renewed,
+                        };
                         self.accepted = place;
-                        self.omissions = None;
                     }
                 }
             },
@@ -126,7 +142,8 @@ impl History {
     fn narrow(&mut self, Omissions { recorded, open }: &Omissions) {
         let recorded = recorded.places(self.accepted).map(|place| &self.entries[place]);
         let recorded = recorded.map(|entry| (entry.name.clone(), entry.nth));
-        self.omissions = Some(recorded.chain(open.iter().map(|one| (one.name.clone(), one.from))).collect());
+        self.omissions = recorded.chain(open.iter().map(|one| (one.name.clone(), one.from))).collect();
+        self.acceptance = Acceptance::Narrowed;
     }
 
     fn rewind(&mut self, Rewind { voided, renewed, unrecorded, inputs, .. }: &Rewind) {
@@ -186,7 +203,8 @@ impl History {
         self.acceptances.clear();
         self.kept_undos.clear();
         self.patches.clear();
-        self.omissions = None;
+        self.acceptance = Acceptance::Narrowed;
+        self.omissions.clear();
         self.input = self.entries.len();
         self.accepted = self.input;
         self.cancelled_again = self.input;
@@ -232,17 +250,12 @@ impl History {
         self.accepted
     }
 
-    pub(super) fn omissions(&self) -> Option<&BTreeSet<(String, u64)>> {
-        self.omissions.as_ref()
+    pub(super) fn acceptance(&self) -> Acceptance {
+        self.acceptance
     }
 
-    /// Whether an operator has accepted that the function leaves this operation out.
-    pub(super) fn accepts(&self, stored: &Stored<'_>) -> bool {
-        match &self.omissions {
-            Some(omissions) => omissions.contains(&(stored.name.to_owned(), stored.nth)),
-            None if self.accepted == self.input => false,
-            None => stored.mark.is_accepted || stored.place.is_some_and(|place| place < self.accepted),
-        }
+    pub(super) fn omissions(&self) -> &BTreeSet<(String, u64)> {
+        &self.omissions
     }
 
     /// The acceptances with their places. One without a concern fits any.

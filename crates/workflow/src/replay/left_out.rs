@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Replay;
 use super::comparison::Stored;
 use super::difference::Difference;
+use super::history::Acceptance;
 use super::rules::Rule;
 use crate::format::concern::Concern;
 use crate::format::journal::Entry;
@@ -40,8 +41,7 @@ impl<'a> LeftOut<'a> {
     }
 
     pub(super) fn covers(&self, stored: &Stored<'_>) -> bool {
-        self.replay.history.accepts(stored)
-            || (!self.replay.is_own(stored.mark) && self.passed.covers(stored))
+        self.replay.accepts(stored) || (!self.replay.is_own(stored.mark) && self.passed.covers(stored))
     }
 
     /// All the `unreached` operations are covered.
@@ -54,21 +54,15 @@ impl<'a> LeftOut<'a> {
         let failed = Some(&history.entries()[place]).filter(|entry| entry.has_failed());
         let build = failed.map_or(Some(&*setup.build), Entry::build);
         // The build that has failed may have added its operations anywhere, so they show nothing about the others'.
-        let beyond = |has_own: bool| {
-            let reached = self.replay.stored_after(0).filter(|stored| self.replay.is_reached(stored));
-            let known = reached.filter(|stored| has_own || stored.mark.build.as_deref() != build);
-            known
-                .filter(|stored| !stored.is_inserted)
-                .map(|stored| stored.began())
-                .fold(cursor.signal, usize::max)
-        };
-        let (beyond_others, beyond_own) = (beyond(false), beyond(true));
+        let beyond_others =
+            self.replay.farthest(|stored| stored.mark.build.as_deref() != build).max(cursor.signal);
+        let beyond_own = self.replay.farthest(|_| true).max(cursor.signal);
         let mut effects = unreached.filter(|stored| stored.sort.is_effect() && !stored.is_inserted);
         let skipped = effects.find(|effect| {
             let is_own = effect.mark.build.as_deref() == build;
             let is_ahead = effect.position() > if is_own { beyond_own } else { beyond_others };
             let is_new =
-                place >= if history.accepts(effect) { history.accepted() } else { effect.position() };
+                place >= if self.replay.accepts(effect) { history.accepted() } else { effect.position() };
             is_ahead && is_new && effect.place.is_none_or(|at| history.entries()[at].may_have_effect())
         })?;
         let failed = failed.map(|entry| entry.name.clone());
@@ -119,23 +113,66 @@ impl Stored<'_> {
 }
 
 impl Replay {
-    /// An acceptance covers all that was stored before it. This notes which of those operations the function leaves out, so that the
-    /// next deploy is checked against the others.
+    /// Whether an operator has accepted that the function leaves this operation out.
+    pub(super) fn accepts(&self, stored: &Stored<'_>) -> bool {
+        let history = &self.history;
+        let holds = |Entry { mark, .. }: &Entry| {
+            // An acceptance without a concern is of release 0.1.4, and may never have been narrowed.
+            mark.concern.is_none()
+                || mark.build.as_ref() == Some(&self.setup.build)
+                || !self.rules.keep(Rule::AcceptForBuild)
+        };
+        let is_open =
+            history.acceptance() != Acceptance::Narrowed && holds(&history.entries()[history.accepted()]);
+        (is_open && self.precedes_acceptance(stored))
+            || history.omissions().contains(&(stored.name.to_owned(), stored.nth))
+    }
+
+    fn precedes_acceptance(&self, stored: &Stored<'_>) -> bool {
+        stored.mark.is_accepted || stored.place.is_some_and(|place| place < self.history.accepted())
+    }
+
+    /// The highest place from which the function has gone on to one of the operations that count.
+    fn farthest(&self, counts: impl Fn(&Stored<'_>) -> bool) -> usize {
+        let reached = self.stored_after(0).filter(|stored| self.is_reached(stored));
+        let known = reached.filter(|stored| !stored.is_inserted && counts(stored));
+        known.map(|stored| stored.began()).max().unwrap_or(0)
+    }
+
+    /// Notes which of the accepted operations the function leaves out, once it has gone past them. Later builds may leave those out too,
+    /// and are checked against the others.
+    ///
+    /// Nothing shows that a function has gone past the last effects of its journal. So their second acceptance is final.
     pub(super) fn narrow_acceptance(&mut self) {
         let history = &self.history;
-        let (accepted, known) = (history.accepted(), history.omissions().map(BTreeSet::len));
-        if accepted == history.input() || known == Some(0) || !self.notes.is_empty() || self.end().is_some() {
+        let (accepted, acceptance) = (history.accepted(), history.acceptance());
+        let is_narrowed = acceptance == Acceptance::Narrowed;
+        if (is_narrowed && history.omissions().is_empty()) || !self.notes.is_empty() || self.end().is_some() {
             return;
         }
-        // On its way back to the recorded operations, the function would need a note for each added one.
-        if known.is_some() && self.waiting().any(|id| self.is_inserted(id)) {
+        // The function may be on its way back to the recorded operations.
+        if self.waiting().any(|id| self.is_inserted(id)) {
             return;
         }
         let stored = history.recorded().map(Stored::recorded).chain(self.open().map(Stored::pending));
         let omitted =
-            Vec::from_iter(stored.filter(|stored| !self.is_reached(stored) && history.accepts(stored)));
+            Vec::from_iter(stored.filter(|stored| !self.is_reached(stored) && self.accepts(stored)));
         let count = BTreeSet::from_iter(omitted.iter().map(|stored| (stored.name, stored.nth))).len();
-        if known == Some(count) || !self.rules.keep(Rule::NarrowAcceptance) {
+        let may_lie_ahead = || {
+            let signal = Some(self.cursor.signal).filter(|signal| *signal < accepted).unwrap_or(0);
+            let farthest = self.farthest(|stored| self.precedes_acceptance(stored)).max(signal);
+            let is_known =
+                |stored: &Stored<'_>| history.omissions().contains(&(stored.name.to_owned(), stored.nth));
+            omitted
+                .iter()
+                .any(|stored| stored.sort.is_effect() && stored.position() > farthest && !is_known(stored))
+        };
+        let is_due = match acceptance {
+            Acceptance::Narrowed => count != history.omissions().len(),
+            Acceptance::Open => !may_lie_ahead(),
+            Acceptance::Renewed => true,
+        };
+        if !is_due || !self.rules.keep(Rule::NarrowAcceptance) {
             return;
         }
         let (recorded, open): (Vec<_>, Vec<_>) =

@@ -54,7 +54,7 @@ impl Replay {
         let is_renamed = |id: &Id| {
             let mut unreached = self.stored_after(0).filter(|stored| !self.is_reached(stored));
             unreached.any(|stored| {
-                stored.mark.is_added && stored.mark.taken == id.mark.taken && !self.history.accepts(&stored)
+                stored.mark.is_added && stored.mark.taken == id.mark.taken && !self.accepts(&stored)
             })
         };
         added.peek().is_some() && !added.any(is_renamed)

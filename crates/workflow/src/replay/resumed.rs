@@ -51,7 +51,7 @@ impl Displaced {
             displaced.places.entry((entry.name.clone(), entry.nth)).or_default().push(place);
             let is_renewed = history.is_renewed(place);
             let stored = Stored::recorded((place, entry));
-            let is_accepted = history.accepts(&stored);
+            let is_accepted = replay.accepts(&stored);
             if is_renewed || is_accepted || !entry.may_have_effect() || entry.mark.undoes.is_some() {
                 continue;
             }

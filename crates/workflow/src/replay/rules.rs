@@ -24,7 +24,9 @@ pub(super) enum Rule {
     ReachOperations,
     /// Only an added operation runs while stored ones are unreached.
     HoldBehindAdded,
-    /// An acceptance covers only the operations that the function then leaves out.
+    /// An acceptance holds only for its own build, until the function has gone past the operations that it leaves out.
+    AcceptForBuild,
+    /// From then on it covers only those.
     NarrowAcceptance,
     /// It does not cover an effect from which a later failure keeps the function.
     NoSkippedCompensation,

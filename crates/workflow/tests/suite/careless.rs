@@ -99,6 +99,37 @@ fn an_acceptance_outlasts_deploys_and_does_not_cover_the_next_edit() {
 }
 
 #[test]
+fn an_acceptance_does_not_cover_the_next_edit_of_a_step_that_still_lies_ahead() {
+    let on_the_way = [("check… charge ?go", "check… pay ?go"), ("?ready charge ?go", "?ready pay ?go")];
+    for (first, second) in on_the_way {
+        on_strict(script!("charge ?go"), defaults, move |site, ran| async move {
+            site.begin("a", 0).await;
+            deploy(&site, &ran, script!(first)).await;
+            assert!(site.after(1, "a").await.is_acceptable && site.accept("a").await);
+            deploy(&site, &ran, script!(second)).await;
+            site.signal("a", "ready").await;
+            assert_paused(&site.after(5, "a").await, "has not reached `charge`");
+            assert!(!ran.all().join(" ").contains("pay"));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn the_second_acceptance_of_a_last_step_is_final() {
+    on_strict(script!("charge ?go"), defaults, async |site, ran| {
+        site.begin("a", 0).await;
+        for _ in 0..2 {
+            deploy(&site, &ran, script!("?end")).await;
+            assert!(site.after(1, "a").await.is_acceptable && site.accept("a").await);
+        }
+        deploy(&site, &ran, script!("?end")).await;
+        assert_eq!(site.after(1, "a").await.status, Status::Waiting);
+        Ok(())
+    });
+}
+
+#[test]
 fn an_accepted_step_that_fails_pauses_the_run_before_it_leaves_a_charge_behind() {
     on_strict(script!("charge ?go"), defaults, async |site, ran| {
         site.begin("a", 0).await;

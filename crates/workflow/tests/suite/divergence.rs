@@ -113,10 +113,7 @@ fn a_divergence_outlasts_a_deploy_until_an_operator_accepts_it() {
         assert_eq!(ran.all(), ["refund", "flipped", "ship"]);
         let journal = site.with(async |store| run(&store, "a").journal().take(9).await).await?;
         assert!(
-            journal
-                .iter()
-                .map(|(_, entry)| &entry.name)
-                .eq(["input", "refund", "go", "accepted", "left out", "ship"])
+            journal.iter().map(|(_, entry)| &entry.name).eq(["input", "refund", "go", "accepted", "ship"])
         );
         Ok(())
     });

@@ -172,12 +172,17 @@ impl Case {
     }
 
     /// The operator accepts only the effects whose operations this build has lost since the last acceptance.
+    ///
+    /// Accepting that the run goes on without a postponed operation also gives that up, if the next deploy loses it.
     async fn accept(&mut self, store: &Store, reason: &str) -> sim::Result {
         self.provider.copy_books(store, self.customer).await?;
         let since = self.acceptances.last().copied();
         let earlier = since.unwrap_or(0)..self.edition;
-        let left_out: BTreeSet<_> =
+        let mut left_out: BTreeSet<_> =
             earlier.flat_map(|old| self.program().left_out(old, self.edition)).collect();
+        if self.edition == 1 {
+            left_out.extend(&self.program().postponed & &self.program().left_out(1, 2));
+        }
         self.note(&format!("accept: {reason}"));
         self.provider.record(self.customer, Event::WrittenOff(Vec::from_iter(left_out)));
         self.provider.record(self.customer, Event::Accepted);

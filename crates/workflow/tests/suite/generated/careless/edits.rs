@@ -11,6 +11,8 @@ pub(super) struct Program {
     pub(super) editions: Vec<Vec<Part>>,
     /// It is a saga whose last step fails.
     pub(super) fails: bool,
+    /// The labels of the effects that the first deploy has moved behind others without a patch.
+    pub(super) postponed: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -98,6 +100,8 @@ struct Author {
     ids: u64,
     /// The guide asks for a patch if a second operation is added at the place of the first.
     has_declared_added: bool,
+    /// As in [`Program`], for all edits so far.
+    postponed: BTreeSet<String>,
 }
 
 impl Edit {
@@ -112,7 +116,7 @@ impl Mistake {
 
 impl Program {
     pub(super) fn new(mistake: Mistake, random: Random) -> Self {
-        let mut author = Author { random, ids: 0, has_declared_added: false };
+        let mut author = Author { random, ids: 0, has_declared_added: false, postponed: BTreeSet::new() };
         let mut first = author.parts(4, 2);
         let special = match mistake {
             Mistake::Loop => Some(Shape::Loop(Identity::Nothing, Order::Changing)),
@@ -133,13 +137,14 @@ impl Program {
             Mistake::Rollback | Mistake::TwoEdits => author.edited(&first, one, false),
             _ => first.clone(),
         };
+        let postponed = author.postponed.clone();
         let third = match mistake {
             Mistake::None => author.edited(&second, other, true),
             Mistake::TwoEdits => author.edited(&second, other, false),
             Mistake::Rollback => first.clone(),
             _ => second.clone(),
         };
-        Self { mistake, editions: vec![first, second, third], fails: author.random.one_in(4) }
+        Self { mistake, editions: vec![first, second, third], fails: author.random.one_in(4), postponed }
     }
 
     /// The labels of the effects whose operation in the edition `old` is not one of the edition `new`.
@@ -242,6 +247,9 @@ impl Author {
             Edit::Reorder => old.iter().rev().cloned().collect(),
             Edit::Scope => vec![self.part_of(Shape::Scope(old.clone()))],
         };
+        if let (Edit::Reorder, [earlier, _], false) = (edit, &old[..], is_careful) {
+            self.postponed.extend(operations(std::slice::from_ref(earlier), "").into_keys());
+        }
         if is_careful {
             match (edit, &old[..]) {
                 (Edit::Add, _) if self.random.one_in(2) && !self.has_declared_added => {
