@@ -18,7 +18,7 @@ pub(crate) struct Ending {
     pub(crate) causes: Vec<Cause>,
     /// The earlier failures that it still held when it got a cause or a later one, as `join!` does. It may not have looked at them.
     pub(crate) held: Vec<Cause>,
-    /// Those of them, and the refused calls, that are in other branches than the cause.
+    /// Those of them, the refused calls and the timeouts that are in other branches than the cause.
     pub(crate) beside: Vec<Cause>,
     /// The held failures with which a `map` has failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -249,8 +249,7 @@ impl Trace {
         let origins = self.origins(&self.causes);
         let first = self.taken.iter().position(|(place, _)| origins.contains(place));
         let round = first.map_or(self.blamed_round, |index| index + 1);
-        let held =
-            Vec::from_iter(self.held.iter().filter(|(_, last)| **last >= round).map(|(cause, _)| *cause));
+        let held = self.held_since(round);
         // A failure that the function has created may stand for a refusal.
         let end = if first.is_some() { round } else { round.max(self.refused_round) };
         let chain = BTreeSet::from_iter(self.chain(0, end).into_iter().map(|round| self.taken[round - 1].0));
@@ -259,8 +258,29 @@ impl Trace {
             Cause::Saga(saga) => !self.sagas[*saga].0.members.iter().any(has_led),
             _ => self.origins(&[*cause]).is_disjoint(&chain),
         };
-        let beside = held.iter().chain(&self.refusals).copied().filter(is_beside).collect();
+        // A timeout in a `select!` is a value too.
+        let timeouts = self.timeouts.keys().map(|sleep| Cause::Entry(*sleep));
+        let beside = held.iter().chain(&self.refusals).copied().chain(timeouts).filter(is_beside).collect();
         (held, beside)
+    }
+
+    /// The failures that the function held in this round, and those that it may have dropped for one of them.
+    /// A join returns its first failure, and the next one once that is retried.
+    fn held_since(&self, mut round: usize) -> Vec<Cause> {
+        let rounds = BTreeMap::from_iter(self.taken.iter().map(|(place, _)| *place).zip(1..));
+        let mut latest_first = Vec::from_iter(self.held.iter().map(|(cause, last)| (*last, *cause)));
+        latest_first.sort_unstable_by(|one, other| other.cmp(one));
+        let mut held = Vec::new();
+        for (last, cause) in latest_first {
+            if last < round {
+                break;
+            }
+            let arrivals = self.origins(&[cause]).into_iter().filter_map(|place| rounds.get(&place).copied());
+            round = arrivals.fold(round, usize::min);
+            held.push(cause);
+        }
+        held.sort_unstable();
+        held
     }
 
     pub(crate) fn complete_saga(&mut self, body: Block) {

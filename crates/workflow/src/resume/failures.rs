@@ -289,8 +289,10 @@ impl<'f> Search<'f> {
             // Nothing rests on it, so either answer is safe. It stays if the function has gone on from it.
             let mut next = self.followers(failed, level).filter(|next| next.after == last.end);
             let has_gone_on = next.any(|next| {
+                // A function that fails by itself may have reported the timeout, and failed for it.
+                let may_be_report = is_by_itself && next.entry.has_failed();
                 (!is_by_itself && self.precedes(Fallback::Effect(next), blame.failures()))
-                    || (is_timeout && next.entry.sort.is_effect())
+                    || (is_timeout && next.entry.sort.is_effect() && !may_be_report)
             });
             let has_raced_undone = || facts.all().any(|other| other.is_undone && other.has_raced(last));
             // If its race begins again, a failure that stays would win it.

@@ -38,6 +38,7 @@ mod restores;
 mod resume_choices;
 mod resume_fallbacks;
 mod resume_guards;
+mod resume_joins;
 mod resume_kept;
 mod resume_maps;
 mod resume_progress;

@@ -351,7 +351,7 @@ fn a_result_shares_its_turn_with_the_end_of_its_run_unless_the_function_was_lost
 fn only_a_lost_attempt_takes_a_further_permit_and_the_limit_holds_through_kills() {
     async fn long(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outcome {
         for _ in 0..12 {
-            ask(&wf, &ran, "ask", 1).await?;
+            ask(&wf, &ran, "ask", 1).repeated().await?;
         }
         Ok(String::new())
     }

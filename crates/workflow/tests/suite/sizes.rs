@@ -157,7 +157,8 @@ fn map_keeps_its_bound_and_the_order_and_begins_nothing_after_a_failure() {
         assert_eq!(ran.most_at_once("999"), 7);
         site.begin("some", 0).await;
         assert!(site.result("some").await.is_err());
-        assert!(matches!(ran.count("+0"), 7..=9) && site.journal("some").await.len() == 1 + ran.count("+0"));
+        let steps = site.journal("some").await.iter().filter(|entry| entry.name.ends_with("square")).count();
+        assert!(matches!(steps, 7..=9) && steps == ran.count("+0"));
         Ok(())
     });
 }

@@ -7,7 +7,7 @@ use workflow::{Entry, Resume, Run, Sort};
 use crate::generated::case::{Case, Shown};
 use crate::generated::execution::Order;
 use crate::generated::ledger::{Event, Ledger, Results, standing};
-use crate::generated::program::{Leaf, Node, Program, id_in, last_part};
+use crate::generated::program::{Leaf, Node, Program, Shape, id_in, last_part};
 use crate::generated::provider::ERRANDS;
 
 #[derive(Default)]
@@ -269,7 +269,15 @@ fn is_handled(case: &Case, shown: &[Shown], operation: &str) -> bool {
     if operation.contains("late#") {
         return entries.all(|entry| entry.result.is_ok());
     }
-    let uses = entries.filter_map(|entry| use_of(&case.program, entry));
+    // A `Transfer` waits because it has handled the failure of its step. The wait has the same label, and is never handled.
+    let uses = Vec::from_iter(entries.filter_map(|entry| Some((entry.sort, use_of(&case.program, entry)?))));
+    if uses
+        .iter()
+        .any(|(sort, (node, _))| *sort == Sort::Wait && matches!(node.shape, Shape::Leaf(Leaf::Transfer)))
+    {
+        return false;
+    }
+    let uses = uses.into_iter().map(|(_, used)| used);
     let labels = Vec::from_iter(uses.map(|(node, path)| node.label(&path, "")));
     // A sleep has no target, and a dropped operation no entry. A node handles their failures in all rounds or in none.
     let is_meant =
