@@ -21,7 +21,7 @@ use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::format::rows::Page;
 use crate::format::selection::Selection;
-use crate::format::wire::{BackupStep, Operation};
+use crate::format::wire::Operation;
 
 /// Calls a cluster's durable store, from a member or from outside. Cloning is cheap.
 #[derive(Debug, Clone)]
@@ -186,19 +186,19 @@ impl Caller {
         }
     }
 
-    /// Begins an online backup. Calls continue, and messages between servers pause briefly.
+    /// Begins an online backup. Replies and messages between servers wait briefly while it begins.
     ///
     /// # Errors
     ///
     /// [`Error::Unavailable`] if a shard has no leader.
     pub async fn backup(&self) -> Result<Backup, Error> {
-        Backup::begin(Arc::clone(&self.0), BackupStep::Open).await
+        Backup::begin(Arc::clone(&self.0)).await
     }
 
-    /// Begins a backup of only these states and elements, which is for an export and never for a restore. It is one instant of all shards.
+    /// Begins a backup of only these states and elements, which is for an export and never for a restore.
     #[doc(hidden)]
     pub async fn export(&self, selection: &Selection) -> Result<Backup, Error> {
-        Ok(Backup::begin(Arc::clone(&self.0), BackupStep::OpenAndHold).await?.only(selection))
+        Ok(self.backup().await?.only(selection))
     }
 }
 

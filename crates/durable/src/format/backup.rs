@@ -59,7 +59,7 @@ pub(crate) enum Record {
         suffix: Bytes,
         value: Bytes,
     },
-    /// Elements that were waiting to be deleted, by their suffixes.
+    /// Elements that were waiting to be deleted, by their suffixes. Releases before 0.2.0 have written it.
     Garbage {
         key: Key,
         from: Bytes,

@@ -5,7 +5,7 @@
 //!
 //! For that time they also prepare no turns, and a pause begins only when the prepared ones are finished. So no transaction is partly there.
 //!
-//! For an export each shard also holds its replies back, from its snapshot until all have theirs. So no caller learns of a write that
+//! Each shard also holds its replies back, from its snapshot until all have theirs. So no caller learns of a write that
 //! one snapshot lacks and then makes one that another has: the snapshots are one instant.
 //!
 //! A snapshot is a [pin](shards::Gate::pin), which every replica keeps. So after the pause any leader can go on with the backup.
@@ -122,10 +122,8 @@ fn take_step(leader: &Arc<Leader>, id: u64, step: &BackupStep, responder: Respon
         (_, None) => return Reply::Failed(Error::unavailable(INTERRUPTED)).send(responder),
         (BackupStep::Open | BackupStep::OpenAndHold, Some(backup)) if !backup.is_pinned => {
             backup.is_pinned = true;
-            backup.holds = matches!(step, BackupStep::OpenAndHold);
-            if backup.holds {
-                leader.spawn(limit_hold(Arc::clone(leader), id));
-            }
+            backup.holds = true;
+            leader.spawn(limit_hold(Arc::clone(leader), id));
             state.gate.pin(id);
         }
         (BackupStep::Resume, Some(backup)) => {

@@ -1,4 +1,4 @@
-//! The cut of an export.
+//! The cut of a backup, and of an export.
 
 use durable::export::{BackupReader, Selection};
 use durable::{Backup, Store};
@@ -23,12 +23,12 @@ pub(super) async fn keys(mut export: Backup, selection: &Selection) -> Vec<Strin
 /// Its reader stalls at each millisecond of its beginning in turn. A write that is acknowledged between the first snapshot and the
 /// last could cause one that only the last has.
 #[test]
-fn no_write_is_acknowledged_between_the_snapshots_and_a_stalled_export_delays_it_briefly() {
+fn no_write_is_acknowledged_between_the_snapshots_and_a_stalled_backup_delays_it_briefly() {
     on_build(3, build(kind), |site| async move {
         site.with(async |store: Store| {
             let selection = Selection { kinds: vec![KIND.to_owned()], ..Selection::default() };
             for stall_ms in 1..200 {
-                let mut beginning = Box::pin(store.export(&selection));
+                let mut beginning = Box::pin(store.backup());
                 let is_stalled = timeout(stall_ms * SECOND / 1_000, &mut beginning).await.is_err();
                 assert!(is_stalled, "no write was held back");
                 let (key, began) = (stall_ms.to_string(), Instant::now());
@@ -37,11 +37,11 @@ fn no_write_is_acknowledged_between_the_snapshots_and_a_stalled_export_delays_it
                 let exported = keys(beginning.await.unwrap(), &selection).await;
                 if waited > SECOND {
                     assert!(waited < 3 * SECOND, "{waited:?}");
-                    assert!(exported.contains(&key), "the export has not begun again");
+                    assert!(exported.contains(&key), "the backup has not begun again");
                     return;
                 }
             }
-            panic!("the export does not begin");
+            panic!("the backup does not begin");
         })
         .await;
         Ok(())
