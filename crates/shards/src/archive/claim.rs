@@ -38,7 +38,7 @@ impl Archive {
         record: Option<ArchiveRecord>,
     ) -> Result<bool, ArchiveError> {
         for name in record.and_then(marker).into_iter().chain([Identity::name(store)]) {
-            if !self.has_at_top(&name).await? {
+            if !self.has(&name).await? {
                 return Ok(false);
             }
         }
@@ -73,22 +73,12 @@ impl Archive {
     pub(crate) fn is_ahead(&self) -> ArchiveError {
         ArchiveError::Unusable { location: self.to_string(), reason: AHEAD.to_owned() }
     }
-
-    /// It lists only if the object cannot be read. In a folder of release 0.1.4, that is private to the user of one node.
-    async fn has_at_top(&self, name: &str) -> Result<bool, ArchiveError> {
-        let error = match self.get(name).await {
-            Ok(content) => return Ok(content.is_some()),
-            Err(error) => error,
-        };
-        let is_listed = self.list_top().await.is_ok_and(|names| names.iter().any(|listed| listed == name));
-        if is_listed { Ok(true) } else { Err(error) }
-    }
 }
 
 fn marker(ArchiveRecord { store, serial, id }: ArchiveRecord) -> Option<String> {
     id.map(|id| format!("archive-{store:016x}-{serial:x}-{id:016x}"))
 }
 
-const AHEAD: &str = "it has a later history of this store, whose data directories were put back from a copy, so nothing is uploaded; \
-    restart the nodes with a new location, and run `clusterluck durable switch-archive`";
+const AHEAD: &str = "it has another history of this store, whose data directories were cloned or put back from a copy, so nothing is uploaded; \
+    restart the nodes of each copy with a new location, and run `clusterluck durable switch-archive`";
 const MARKER: &[u8] = b"The nodes of a Clusterluck store upload only where they find this object.\n";

@@ -17,7 +17,7 @@
 //! | `s3_settings`, `s3_errors` | the checks of the `AWS_` variables, and the remedies for a bucket's errors |
 
 mod attempt;
-mod claim;
+pub(crate) mod claim;
 mod error;
 mod folder;
 mod group;
@@ -95,7 +95,7 @@ impl Archive {
         let mistake = location::check_folder(&path).err().map(Arc::from);
         // A mistaken URL may contain a secret.
         let location = if mistake.is_some() { "(invalid)".to_owned() } else { path.display().to_string() };
-        Self { mistake, ..Self::new(&location, folder::FolderObjects::new(path)) }
+        Self { mistake, ..Self::new(&location, folder::FolderObjects::new(storage::absolute(&path))) }
     }
 
     /// An archive in any other place. Messages call it `location`.
@@ -116,6 +116,11 @@ impl Archive {
     pub fn keep(mut self, history: Duration) -> Self {
         self.keep = history.clamp(Duration::from_secs(1), KEEP_MAX);
         self
+    }
+
+    /// The store whose history it has, if any.
+    pub(crate) async fn owner(&self) -> Result<Option<StoreInfo>, ArchiveError> {
+        self.identify(&self.list_top().await?)
     }
 
     fn identify(&self, names: &[String]) -> Result<Option<StoreInfo>, ArchiveError> {

@@ -23,6 +23,13 @@ pub(super) struct Requests {
     observer: Option<Arc<Observer>>,
 }
 
+enum Found {
+    Content(Bytes),
+    Missing,
+    /// It exists.
+    Refused(io::Error),
+}
+
 type Observer = dyn Fn(&ArchiveError) + Send + Sync;
 
 /// What all clones of an archive share.
@@ -74,13 +81,18 @@ impl Archive {
 
     /// `None` if it is missing.
     pub(crate) async fn get(&self, name: &str) -> Result<Option<Bytes>, ArchiveError> {
-        self.request(None, SILENCE_MAX, || self.get_if_present(name)).await
+        self.get_within(None, SILENCE_MAX, name).await
     }
 
     /// Like [`get`](Self::get), for an object that may have some MiB. In the background it waits for its turn.
     pub(crate) async fn get_large(&self, name: &str) -> Result<Option<Bytes>, ArchiveError> {
         let lane = self.requests.is_background.then_some(&self.requests.link.background);
-        self.request(lane, transfer_limit(LARGE_BYTES), || self.get_if_present(name)).await
+        self.get_within(lane, transfer_limit(LARGE_BYTES), name).await
+    }
+
+    /// It counts even if it cannot be read. In a folder of release 0.1.4, an object is private to the user of one node.
+    pub(crate) async fn has(&self, name: &str) -> Result<bool, ArchiveError> {
+        Ok(!matches!(self.find(None, SILENCE_MAX, name).await?, Found::Missing))
     }
 
     pub(crate) async fn list_top(&self) -> Result<Vec<String>, ArchiveError> {
@@ -124,13 +136,50 @@ impl Archive {
         })
     }
 
-    fn get_if_present<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Option<Bytes>>> {
-        Box::pin(async move {
-            match self.objects.get(name).await {
-                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-                read => read.map(Some),
+    async fn get_within(
+        &self,
+        lane: Option<&Lane>,
+        limit: Duration,
+        name: &str,
+    ) -> Result<Option<Bytes>, ArchiveError> {
+        match self.find(lane, limit, name).await? {
+            Found::Content(content) => Ok(Some(content)),
+            Found::Missing => Ok(None),
+            Found::Refused(refusal) => Err(self.unusable(&refusal)),
+        }
+    }
+
+    /// Every question for an object ends here. S3 answers 403 for a missing one, unless the credentials may list the whole bucket.
+    /// So after a refusal, the listing decides.
+    async fn find(&self, lane: Option<&Lane>, limit: Duration, name: &str) -> Result<Found, ArchiveError> {
+        let get = || -> BoxFuture<'_, _> {
+            Box::pin(async move {
+                match self.objects.get(name).await {
+                    Err(error) if error.kind() == ErrorKind::NotFound => Ok(Found::Missing),
+                    Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(Found::Refused(error)),
+                    read => read.map(Found::Content),
+                }
+            })
+        };
+        match self.request(lane, limit, get).await? {
+            Found::Refused(_) if !self.is_listed(name).await? => Ok(Found::Missing),
+            found => Ok(found),
+        }
+    }
+
+    async fn is_listed(&self, name: &str) -> Result<bool, ArchiveError> {
+        let Some((folder, file)) = name.split_once('/') else {
+            return Ok(self.list_top().await?.iter().any(|listed| listed == name));
+        };
+        let mut after = file[..file.len().saturating_sub(1)].to_owned();
+        loop {
+            let mut page = self.list_page(folder, &after).await?;
+            let is_listed = page.files.iter().any(|listed| listed == file);
+            match page.files.pop() {
+                Some(last) if page.has_more && last.as_str() < file => after = last,
+                _ => return Ok(is_listed),
             }
-        })
+        }
     }
 
     async fn request<'a, T>(

@@ -301,6 +301,52 @@ fn a_store_that_is_put_back_from_a_copy_leaves_its_later_history_alone() {
 }
 
 #[test]
+fn a_clone_of_running_nodes_leaves_the_archive_to_the_original() {
+    in_a_world(|world| async move {
+        let volume = MemoryObjects::default();
+        let store = Mounted::start(&world, &volume).await?;
+        let mut copies = BTreeMap::new();
+        for node in ALL {
+            let files = store.site.nodes.on(node, |_| async { files_below("/data".as_ref()) }).await?;
+            copies.insert(node.to_owned(), files);
+        }
+        for _ in 0..3 {
+            store.write_and_wait().await;
+        }
+        store.setup.lock().unwrap().copies = Some(Arc::new(Mutex::new(copies)));
+        let before = names(&volume);
+        ALL.iter().for_each(|node| world.lose_disk(node));
+        store.restart(&ALL, Some(&volume)).await;
+        store.write_and_wait().await;
+        assert_eq!(names(&volume), before);
+        assert_eq!(store.reporting("cloned").await, ["n1", "n2"]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_leader_finds_a_clone_that_has_taken_the_next_number_and_tells_it() {
+    in_a_world(|world| async move {
+        let volume = MemoryObjects::default();
+        let store = Mounted::start(&world, &volume).await?;
+        let newest = leaders(&volume).pop().unwrap();
+        let (group, number) = newest.rsplit_once('-').unwrap();
+        let [rival, objection] =
+            [1, 2].map(|step| format!("{group}-{}", number.parse::<u64>().unwrap() + step));
+        volume.with(|objects| objects.insert(rival, "of the clone".into()));
+        world.run_for(30 * SECOND).await;
+        assert_eq!(store.reporting("cloned").await.len(), 1);
+        assert!(leaders(&volume).contains(&objection));
+        let folder = group.strip_prefix("leaders/").unwrap();
+        let of_shard = || names(&volume).into_iter().filter(|name| name.starts_with(folder)).count();
+        let before = of_shard();
+        store.write_and_wait().await;
+        assert_eq!(of_shard(), before);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_copy_that_has_had_more_leaders_elsewhere_cannot_return_to_the_old_archive() {
     in_a_world(|world| async move {
         let [old, new] = <[MemoryObjects; 2]>::default();

@@ -20,6 +20,8 @@ struct Bucket {
     objects: MemoryObjects,
     lists_slowly: Arc<AtomicBool>,
     hangs: Arc<AtomicBool>,
+    /// As S3 does for credentials that may list only their prefix.
+    refuses_missing: Arc<AtomicBool>,
     /// How many listings will lack the segments, as they may beside a merge.
     misses: Arc<AtomicU32>,
 }
@@ -52,7 +54,9 @@ impl Objects for Bucket {
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Bytes>> {
         Box::pin(async move {
             self.transfer(0).await;
-            self.objects.get(name).await
+            let refuses = self.refuses_missing.load(Ordering::Relaxed);
+            let read = self.objects.get(name).await;
+            read.map_err(|error| if refuses { io::ErrorKind::PermissionDenied.into() } else { error })
         })
     }
 
@@ -132,6 +136,18 @@ impl Busy {
     fn images(&self) -> usize {
         self.bucket.objects.with(|objects| objects.keys().filter(|name| name.contains("/image-")).count())
     }
+}
+
+#[test]
+fn a_new_leader_uploads_although_the_bucket_answers_403_for_missing_objects() {
+    in_a_world(|world| async move {
+        let mut store = Busy::start(&world, Settings::default().shards(1)).await?;
+        store.bucket.refuses_missing.store(true, Ordering::Relaxed);
+        let (leader, _) = store.site.leader().await;
+        Event::HandOver.happen(&mut store, &leader).await?;
+        store.stays_current(15 * SECOND).await;
+        Ok(())
+    });
 }
 
 #[derive(Clone, Copy)]

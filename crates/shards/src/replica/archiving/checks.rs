@@ -14,9 +14,8 @@ use crate::archive::layout::{Image, Object};
 
 pub(super) async fn run(uploader: Uploader<'_>, cursor: &Cursor<'_>) -> Infallible {
     // One small request finds an archive that was emptied or replaced.
-    let has_image = |image| async move {
-        Ok(uploader.archive.get(&uploader.group.name(Object::Image(image))).await?.is_some())
-    };
+    let has_image =
+        |image| async move { uploader.archive.has(&uploader.group.name(Object::Image(image))).await };
     let has_chain = |image| has_chain(uploader, cursor, image);
     host::select! {
         biased;
