@@ -142,6 +142,14 @@ impl Rows {
         (Head { applied: applied.clone(), ..stored.clone() }, Arc::clone(&view.frozen))
     }
 
+    /// Gives up a checkpoint. Its changes wait for the next.
+    pub(super) fn unfreeze(&self) {
+        let view = &mut locked(&self.0).view;
+        let later = std::mem::take(&mut view.fresh);
+        view.fresh = Arc::unwrap_or_clone(std::mem::take(&mut view.frozen));
+        view.fresh.extend(later);
+    }
+
     /// Ends a checkpoint, or moves to a newer commit with the same rows.
     pub(super) fn thaw(&self, stored: Head, table: Table) {
         let mut current = locked(&self.0);
@@ -186,6 +194,24 @@ pub(crate) struct Machine {
     pub(crate) rows: Arc<Rows>,
     pub(crate) log: Arc<ReplicaLog>,
     pub(crate) disk: Arc<Disk>,
+}
+
+impl Machine {
+    /// The writes of the entries that it does not know to be committed, and what `read` finds in the rows beneath them at that moment.
+    pub(crate) fn unapplied<T>(&self, read: impl FnOnce(&View) -> T) -> Result<(Layer, T), Broken> {
+        let current = Locked::new(&self.rows.0);
+        let (applied, entries, beneath) = (current.applied.position, self.log.recent(), read(&current.view));
+        drop(current);
+        let mut layer = Layer::new();
+        for entry in entries {
+            if let Payload::Command(command) = entry.payload
+                && Some(entry.position.index) > applied.map(|position| position.index)
+            {
+                layer.extend(self.disk.health.decode::<Vec<Write>>(&command)?);
+            }
+        }
+        Ok((layer, beneath))
+    }
 }
 
 impl StateMachine for Machine {

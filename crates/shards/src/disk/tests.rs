@@ -118,6 +118,34 @@ fn a_power_loss_at_any_step_loses_nothing_that_was_flushed() {
     });
 }
 
+/// The old replica may meet its voters again, so its rows must be those of its applied entries.
+#[test]
+fn a_checkpoint_and_a_crash_during_a_forced_recovery_leave_no_uncommitted_write_in_the_old_replica() {
+    let is_sound = |stores_early: bool| {
+        let volume = Volume::new(1);
+        let _process = volume.mount().enter();
+        let (disk, machine) = found();
+        append(&disk, &machine, 1);
+        machine.log.write(LogWrite::Append(vec![entry(2)]), None);
+        disk.journal.flush().unwrap();
+        let (writes, ()) = machine.unapplied(|_| ()).unwrap();
+        if stores_early {
+            machine.rows.overwrite(Vec::from_iter(writes.clone()));
+        }
+        let recording = volume.record();
+        disk.checkpoint().unwrap();
+        disk.refound(0, Head::founding(1, &"a".parse().unwrap()), writes).unwrap();
+        recording.crash_images(1).all(|image| {
+            let _process = image.mount().enter();
+            let machine = open_as("a").unwrap().1.remove(0);
+            let number = machine.rows.get(b"n").unwrap().map_or(0, |row| postcard::from_bytes(&row).unwrap());
+            let is_recovered = machine.rows.stored().generation == 1;
+            number == if is_recovered { 2 } else { machine.rows.applied_index().unwrap_or(0) }
+        })
+    };
+    assert!(is_sound(false) && !is_sound(true));
+}
+
 #[test]
 fn a_power_loss_while_the_database_takes_a_full_log_loses_nothing() {
     let volume = Volume::new(7);

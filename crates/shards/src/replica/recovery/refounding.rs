@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus::{Payload, ReplicaId};
+use consensus::ReplicaId;
 
 use crate::disk::{Broken, Head, Layer, View};
 use crate::format::rows::{self, Counters, Span, Write};
@@ -43,7 +43,8 @@ pub(in crate::replica) async fn refound(
         return Ok(true);
     };
     hosting.retire(&shard).await?;
-    let mut writes = shard.unapplied()?;
+    // The lost voters may have acknowledged them.
+    let (mut writes, ()) = shard.machine.unapplied(|_| ())?;
     let counters = shard.logged_row(&writes, &rows::COUNTERS)?.unwrap_or_default();
     writes.extend([skipping_numbers(counters), (rows::REPLICATED, None), (rows::LEADERS, None)]);
     writes.extend(shard.shapes()?.logged.recovered(depth));
@@ -76,7 +77,7 @@ pub(in crate::replica) async fn inherit(
     );
     let head = Head::founding(generation, &node.context.me);
     let route = Route { store: store.id, shard: number, depth };
-    let rows = (ancestor.unapplied()?, ancestor.machine.rows.read(View::clone));
+    let rows = ancestor.machine.unapplied(View::clone)?;
     // An ancestor with a quorum may have gone on since the recovery has chosen it.
     let mut line = std::iter::successors(Some(number), |shard| store.parent(*shard));
     let (child, shape) =
@@ -126,25 +127,12 @@ async fn stage_share(
 
 impl Shard {
     pub(in crate::replica) fn shapes(&self) -> Result<Shapes, Broken> {
-        let unapplied = self.unapplied()?;
+        let (unapplied, ()) = self.machine.unapplied(|_| ())?;
         let applied = self.shape()?;
         let logged = self.logged_row(&unapplied, &rows::SHAPE)?.unwrap_or(applied);
         // A split writes the child's counters last.
         let has_counters = self.logged_row::<Counters>(&unapplied, &rows::COUNTERS)?.is_some();
         Ok(Shapes { applied, logged, is_complete: logged.stage != SplitStage::Closed || has_counters })
-    }
-
-    /// The writes of the entries that it does not know to be committed. The lost voters may have acknowledged them.
-    fn unapplied(&self) -> Result<Layer, Broken> {
-        let (applied, mut layer) = (self.machine.rows.applied_index(), Layer::new());
-        for entry in self.machine.log.recent() {
-            if let Payload::Command(command) = entry.payload
-                && Some(entry.position.index) > applied
-            {
-                layer.extend(self.machine.disk.health.decode::<Vec<Write>>(&command)?);
-            }
-        }
-        Ok(layer)
     }
 
     fn logged_row<T: serde::de::DeserializeOwned>(
