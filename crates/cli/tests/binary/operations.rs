@@ -103,7 +103,7 @@ async fn a_node_that_its_seed_refuses_is_found() {
 async fn tables_whose_thread_is_blocked_are_found() {
     let place = Place::new();
     let one = place.node("n1", &[]).await;
-    let program = Cluster::builder("program").cookie_file(place.cookie());
+    let program = Cluster::builder("program").cookie_file(place.cookie()).in_memory();
     let program = program.meet(format!("127.0.0.1:{}", one.port)).start().await.unwrap();
     // A table runs on the runtime that opened it. This one has one thread, which blocks until `unblock` is dropped.
     let (unblock, blocked) = std::sync::mpsc::sync_channel::<()>(0);
@@ -140,7 +140,7 @@ async fn a_plan_says_how_much_data_moves_and_a_forced_leave_how_much_may_be_lost
 
 #[tier::slow]
 #[tokio::test]
-async fn a_plan_does_not_remove_two_stopped_members_that_may_have_data() {
+async fn no_command_removes_two_stopped_members_that_may_have_data() {
     for layer in [["--table", "t"], ["--durable", "n1"]] {
         let place = Place::new();
         let folders = ["n1", "n2", "n3"].map(|id| place.path().join(id).display().to_string());
@@ -162,6 +162,9 @@ async fn a_plan_does_not_remove_two_stopped_members_that_may_have_data() {
             "{planned}"
         );
         assert!(one.run(&["ring", "commit", &plan]).await.failure().contains("its data is not known"));
+        for removal in [&["remove", "n2"][..], &["mremove", "n2", "n3"]] {
+            assert!(one.run(removal).await.failure().contains("nothing was removed"), "{layer:?}");
+        }
         assert_eq!(one.data(&["has", "n2"]).await, true);
     }
 }
@@ -177,6 +180,7 @@ async fn a_member_without_data_does_not_remove_the_stopped_member_that_has_the_o
     let plan = place.path().join("plan").display().to_string();
     gateway.data(&["ring", "plan", "--remove=n2", "-o", &plan]).await;
     assert!(gateway.run(&["ring", "commit", &plan]).await.failure().contains("its data is not known"));
+    assert!(gateway.run(&["remove", "n2"]).await.failure().contains("replicas were all on n2"));
 }
 
 #[tier::slow]

@@ -34,28 +34,21 @@ impl Run for Risks {
 /// The risks if these members departed.
 pub(crate) fn risks(census: &Census, ids: &[String], departure: Departure) -> Vec<Risk> {
     if departure == Departure::ForcedRemove {
-        return losses(census, ids);
+        let mut losses = risks(census, ids, Departure::Remove);
+        losses.retain(|risk| risk.kind != RiskKind::Unknown);
+        return losses;
     }
     let without = Without { census, ids: ids.iter().map(String::as_str).collect(), departure };
     let departing = || census.0.iter().filter(|(id, _)| ids.contains(id));
     let mut risks: Vec<Risk> = departing().filter_map(|(id, entry)| without.unknown(id, entry)).collect();
     risks.extend(datasets(departing()).iter().filter_map(|parts| without.risk(parts)));
-    risks
-}
-
-/// The risks of a removal that the departing members report, and those that the others can infer.
-fn losses(census: &Census, ids: &[String]) -> Vec<Risk> {
-    let without =
-        Without { census, ids: ids.iter().map(String::as_str).collect(), departure: Departure::Remove };
-    let mut losses = risks(census, ids, Departure::Remove);
-    losses.retain(|risk| risk.kind != RiskKind::Unknown);
-    for parts in datasets(census.0.iter().filter(|(id, _)| !ids.contains(id))) {
-        let is_reported = losses.iter().any(|risk| risk.subject == parts[0].1.subject);
-        losses.extend(
-            without.all_replicas(parts[0].1).or_else(|| without.quorums(&parts)).filter(|_| !is_reported),
-        );
+    if departure == Departure::Remove && without.has_absent_member() {
+        for parts in datasets(census.0.iter().filter(|(id, _)| !ids.contains(id))) {
+            let is_reported = risks.iter().any(|risk| risk.subject == parts[0].1.subject);
+            risks.extend(without.inferred(&parts).filter(|_| !is_reported));
+        }
     }
-    losses
+    risks
 }
 
 /// The parts that these members have, for each dataset.
@@ -88,7 +81,7 @@ impl Without<'_> {
     fn unknown(&self, id: &str, entry: &Entry) -> Option<Risk> {
         let keeps_data = |entry: &Entry| entry.status().is_some_and(|status| !status.datasets.is_empty());
         let (message, advice) = match (&entry.reply, self.departure) {
-            // By removing a down member, the operator asserts that it will not return.
+            // The members that stay infer what a down member takes with it.
             (Reply::Status(_), _) | (Reply::Down, Departure::Remove) => return None,
             (Reply::Silent, Departure::Remove) if !self.census.0.values().any(keeps_data) => return None,
             (Reply::Silent, _) => {
@@ -145,17 +138,62 @@ impl Without<'_> {
         is_needed.then(|| risk(RiskKind::Loss, subject, 0, message, advice))
     }
 
+    fn has_absent_member(&self) -> bool {
+        self.census.0.iter().any(|(id, entry)| self.ids.contains(id.as_str()) && entry.status().is_none())
+    }
+
+    /// What members that do not answer may take with them, according to the parts of those that stay.
+    fn inferred(&self, parts: &Parts<'_>) -> Option<Risk> {
+        if parts[0].1.replication == Replication::Single {
+            return None;
+        }
+        self.all_replicas(parts[0].1)
+            .or_else(|| self.quorums(parts))
+            .or_else(|| self.write_quorum(parts))
+            .or_else(|| self.leaderless(parts))
+    }
+
+    /// The members that own keys and do not answer.
+    fn absent_owners(&self) -> Vec<&str> {
+        let absent = self.census.0.iter().filter(|(_, entry)| entry.owns_keys && entry.status().is_none());
+        absent.map(|(id, _)| id.as_str()).collect()
+    }
+
     /// Whether the members that do not answer are enough to have all replicas of some keys. No other member knows of those keys.
     fn all_replicas(&self, dataset: &Dataset) -> Option<Risk> {
         let Replication::Ring { replicas: replicas @ 1.. } = dataset.replication else { return None };
-        let is_gone = |entry: &Entry| entry.owns_keys && matches!(entry.reply, Reply::Down | Reply::Silent);
-        let gone: Vec<&str> =
-            self.census.0.iter().filter(|(_, entry)| is_gone(entry)).map(|(id, _)| id.as_str()).collect();
+        let gone = self.absent_owners();
         let is_lost = gone.len() as u64 >= u64::from(replicas) && gone.iter().any(|id| self.ids.contains(id));
         let subject = &dataset.subject;
         let message = format!("{subject} may lose the keys whose replicas were all on {}", gone.join(", "));
-        is_lost
-            .then(|| risk(RiskKind::Loss, subject, 0, message, "start a member again, or restore a backup"))
+        is_lost.then(|| risk(RiskKind::Loss, subject, 0, message, START_ABSENT))
+    }
+
+    /// Whether the removed members that do not answer are enough to have acknowledged a write alone.
+    fn write_quorum(&self, parts: &Parts<'_>) -> Option<Risk> {
+        let mut gone = self.absent_owners();
+        let is_removed = |id: &&str| self.ids.contains(id);
+        // Without any replica set, nothing else would notice members that are removed one at a time.
+        if parts.iter().any(|(_, part)| !part.replica_sets.is_empty()) {
+            gone.retain(is_removed);
+        }
+        let quorum = parts.iter().map(|(_, part)| part.write_quorum()).min()?;
+        let subject = &parts[0].1.subject;
+        let message = format!("{subject} may lose the writes that only {} had", gone.join(", "));
+        (gone.len() >= quorum && gone.iter().any(is_removed))
+            .then(|| risk(RiskKind::Loss, subject, 0, message, START_ABSENT))
+    }
+
+    /// A shard without a leader may have no replica on the members that answer, so they report no replica set of it.
+    fn leaderless(&self, parts: &Parts<'_>) -> Option<Risk> {
+        let Dataset { subject, replication: Replication::Shards, .. } = parts[0].1 else { return None };
+        let findings =
+            parts.iter().filter_map(|(id, _)| self.census.status(id)).flat_map(|status| &status.findings);
+        let finding = findings
+            .filter(|finding| finding.subject == *subject)
+            .find(|finding| finding.code == "no-leader")?;
+        let message = format!("{subject} may lose acknowledged writes: it {}", finding.problem);
+        Some(risk(RiskKind::Loss, subject, 0, message, START_ABSENT))
     }
 
     /// The replica sets that would be left with too few replicas in sync.
@@ -198,6 +236,7 @@ impl Without<'_> {
             (Departure::Stop, _) if reasons.is_empty() => "stop fewer members at once, or keep more replicas",
             (Departure::Stop, _) => "wait until the other replicas are up and in sync",
             (_, Replication::Voters) => MOVE_VOTE,
+            _ if self.has_absent_member() => START_ABSENT,
             _ => "run `clusterluck leave` on the node, which hands its data over",
         };
         Some(risk(kind, subject, keys, format!("{subject} {effect}{}", because(reasons)), advice))
@@ -320,6 +359,7 @@ fn because(reasons: BTreeSet<String>) -> String {
 }
 
 const MOVE_VOTE: &str = "move the vote first: `clusterluck locks --replace <voter> <member>`";
+const START_ABSENT: &str = "start the members that are down, and wait until the replicas are in sync";
 const MORE_MEMBERS: &str =
     "start the other members with the same data open, remove those that are gone, or add one";
 /// A message stays one line, however large the cluster.

@@ -26,7 +26,7 @@ pub enum Departure {
     Leave,
     /// They are removed from the ring, and hand nothing over.
     Remove,
-    /// The same, whatever the risks. The answer says what may be lost, also with the members that do not answer.
+    /// The same, whatever the risks. The answer says only what may be lost.
     ForcedRemove,
 }
 

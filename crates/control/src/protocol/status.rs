@@ -187,6 +187,17 @@ impl fmt::Display for Finding {
 }
 
 impl Dataset {
+    /// The fewest replicas that acknowledge a write. It is two of three if this part does not show it.
+    #[must_use]
+    pub fn write_quorum(&self) -> usize {
+        let replicas = match self.replication {
+            Replication::Ring { replicas } => replicas as usize,
+            Replication::Shards => self.replica_sets.first().map_or(3, |set| set.nodes.len()),
+            Replication::Voters | Replication::Single => 3,
+        };
+        replicas / 2 + 1
+    }
+
     /// A dataset without keys.
     #[must_use]
     pub fn new(subject: String, replication: Replication, state: ReplicaState) -> Self {

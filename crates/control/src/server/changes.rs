@@ -85,12 +85,14 @@ impl Run for Remove {
     }
 }
 
-/// Refuses to remove live members that data or a quorum depends on.
+/// Refuses to remove members that data or a quorum depends on.
 async fn check_removal(node: &Operated, ids: &[NodeId]) -> Result<(), Failure> {
     let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
-    let mut found = risks(&Census::take(node).await, &ids, Departure::Remove);
-    if found.iter().any(|risk| risk.kind == RiskKind::Unknown) {
-        // A member that was killed a moment ago is about to be declared down.
+    let census = Census::take(node).await;
+    let mut found = risks(&census, &ids, Departure::Remove);
+    let is_absent = ids.iter().any(|id| census.status(id).is_none());
+    if found.iter().any(|risk| is_absent || risk.kind == RiskKind::Unknown) {
+        // A member that was killed a moment ago is about to be declared down, and to be replaced as a leader.
         tokio::time::sleep(DETECTED_DOWN_WITHIN).await;
         found = risks(&Census::take(node).await, &ids, Departure::Remove);
     }

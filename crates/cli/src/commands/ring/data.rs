@@ -128,18 +128,8 @@ pub(super) async fn planned_risks(session: &Session, steps: &[Step]) -> Vec<Stri
 /// The fewest replicas that acknowledge a write of a member's data. `None` if it keeps none, or does not answer.
 async fn write_quorum(session: &Session, id: &str) -> Option<usize> {
     let status = session.ask_on(Some(Recipient::Node(id.to_owned())), &control::Status {}).await.ok()?;
-    let quorum = |dataset: &Dataset| match dataset.replication {
-        Replication::Ring { replicas } => replicas as usize / 2 + 1,
-        Replication::Shards => {
-            dataset.replica_sets.first().map_or(USUAL_QUORUM, |set| set.nodes.len() / 2 + 1)
-        }
-        _ => USUAL_QUORUM,
-    };
-    status.datasets.iter().map(quorum).min()
+    status.datasets.iter().map(Dataset::write_quorum).min()
 }
-
-/// Two of three replicas.
-const USUAL_QUORUM: usize = 2;
 
 #[cfg(test)]
 mod tests {

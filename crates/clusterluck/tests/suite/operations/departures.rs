@@ -157,12 +157,14 @@ async fn live_members_are_removed_only_if_their_data_survives_or_by_force() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_member_is_removed_without_force() {
+async fn a_dead_member_with_the_only_replicas_is_removed_only_by_force() {
     let machines = Machines::new();
     let mut nodes = single_replicas(&machines).await;
     drop(nodes.pop());
     eventually("b is down", || async { !nodes[0].view().members()[1].is_up() }).await;
-    run(&nodes[0], &remove(&["b"], false)).await.unwrap();
+    let refusal = run(&nodes[0], &remove(&["b"], false)).await.unwrap_err().to_string();
+    assert!(refusal.contains("replicas were all on b"), "{refusal}");
+    run(&nodes[0], &remove(&["b"], true)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -206,4 +208,28 @@ async fn an_unknown_id_and_all_members_at_once_are_errors() {
         assert!(error.starts_with(expected), "{error}");
     }
     assert_eq!(risks_of_stopping(&nodes[0], &["b"]).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn down_members_that_may_have_the_only_replicas_of_a_write_are_removed_only_by_force() {
+    let machines = Machines::new();
+    let node = |id| machines.on_disk(id).table::<u64>("numbers");
+    let nodes = start(ABC.map(node)).await;
+    nodes[2].shutdown(10 * SECOND).await;
+    numbers(&nodes[0]).await.set("ada", 2).await.unwrap();
+    for node in &nodes[..2] {
+        node.shutdown(10 * SECOND).await;
+    }
+    let survivor = node("c").start().await.unwrap();
+    tokio::time::sleep(20 * SECOND).await;
+    for ids in [&["a"][..], &["b"], &["a", "b"]] {
+        let refusal = run(&survivor, &remove(ids, false)).await.unwrap_err().to_string();
+        assert!(refusal.contains("may lose acknowledged writes") && refusal.contains("--force"), "{refusal}");
+    }
+    assert_eq!(survivor.view().members().len(), 3);
+
+    let _returned = node("b").start().await.unwrap();
+    eventually("a is removed", || async { run(&survivor, &remove(&["a"], false)).await.is_ok() }).await;
+    let table = numbers(&survivor).await;
+    assert_eq!(table.get("ada").await, Ok(Some(2)));
 }

@@ -2,6 +2,7 @@ use super::Departure::{ForcedRemove, Leave, Remove, Stop};
 use super::*;
 use crate::health::census::fixtures::{census, has, kind, nothing, table, voter};
 use crate::protocol::status::ReplicaState::{CatchingUp, Closed, Failed, NoLeader, Serving, Unknown};
+use crate::protocol::status::{Finding, Severity};
 
 /// The messages of the risks of the members that are the letters of `ids`.
 fn messages(census: &Census, ids: &str, departure: Departure) -> Vec<String> {
@@ -36,12 +37,48 @@ fn a_forced_removal_reports_what_dead_members_take_with_them() {
 
     let single = Dataset { replication: Replication::Ring { replicas: 1 }, ..table("a", Serving) };
     let single = census([has(single), Reply::Down, nothing()]);
-    assert_eq!(messages(&single, "b", Remove), [""; 0]);
-    assert_eq!(
-        messages(&single, "b", ForcedRemove),
-        ["table `t` may lose the keys whose replicas were all on b"]
-    );
+    for departure in [Remove, ForcedRemove] {
+        assert_eq!(
+            messages(&single, "b", departure),
+            ["table `t` may lose the keys whose replicas were all on b"]
+        );
+    }
     assert_eq!(messages(&single, "c", ForcedRemove), [""; 0]);
+}
+
+#[test]
+fn a_down_member_is_removed_only_if_the_others_have_its_writes() {
+    assert_eq!(messages(&census([serving("abc"), serving("abc"), Reply::Down]), "c", Remove), [""; 0]);
+    let shards = |set| Dataset { replication: Replication::Shards, ..table(set, Serving) };
+    let unreported = Dataset { replica_sets: Vec::new(), ..table("", Unknown) };
+    for part in [table("abc", Serving), voter("abc", NoLeader), shards("abc"), unreported] {
+        let two_down = census([has(part.clone()), Reply::Down, Reply::Down]);
+        for ids in ["b", "bc"] {
+            assert_eq!(messages(&two_down, ids, Remove).len(), 1, "{ids} of {part:?}");
+        }
+    }
+    assert_eq!(messages(&census([has(kind(5)), Reply::Down, Reply::Down]), "bc", Remove), [""; 0]);
+
+    let elsewhere = census([has(shards("a")), Reply::Down]);
+    assert_eq!(messages(&elsewhere, "b", Remove), ["table `t` may lose the writes that only b had"]);
+}
+
+#[test]
+fn no_down_member_is_removed_while_a_shard_has_no_leader() {
+    let store = || Dataset { replication: Replication::Shards, ..table("abc", Serving) };
+    let mut members = census([has(store()), has(store()), has(store()), Reply::Down, Reply::Down]);
+    assert_eq!(messages(&members, "d", Remove), [""; 0]);
+    let Reply::Status(status) = &mut members.0.get_mut("b").unwrap().reply else {
+        unreachable!("it has answered")
+    };
+    status.findings.push(Finding::new(
+        "no-leader",
+        Severity::Fault,
+        "table `t`",
+        "has no leader".to_owned(),
+        "",
+    ));
+    assert_eq!(messages(&members, "d", Remove), ["table `t` may lose acknowledged writes: it has no leader"]);
 }
 
 #[test]
