@@ -38,15 +38,15 @@ def test_a_table_keeps_what_it_was_given(node_of: NodeOf, tmp_path: Path) -> Non
 
 
 def test_a_scan_of_many_keys_gives_each_once(node_of: NodeOf) -> None:
-    squares = node_of("one").table("squares")
+    squares = node_of("one", in_memory=True).table("squares")
     for number in range(600):
         squares.set(str(number), number * number)
     assert sorted(value for _, value in squares.scan()) == [number * number for number in range(600)]
 
 
 def test_members_share_a_table(node_of: NodeOf) -> None:
-    one = node_of("one")
-    two = node_of("two", meet=one.address, within=10)
+    one = node_of("one", in_memory=True)
+    two = node_of("two", in_memory=True, meet=one.address, within=10)
     tables = [node.table("people") for node in (one, two)]
     for number in range(20):
         tables[number % 2].set(str(number), number)
@@ -54,7 +54,7 @@ def test_members_share_a_table(node_of: NodeOf) -> None:
 
 
 def test_what_a_table_cannot_do_is_said(node_of: NodeOf) -> None:
-    one = node_of("one")
+    one = node_of("one", in_memory=True)
     with pytest.raises(Error, match="cannot be a table's name"):
         one.table("a/b")
     people = one.table("people", Person)
@@ -77,7 +77,7 @@ def test_what_a_table_cannot_do_is_said(node_of: NodeOf) -> None:
 
 def test_a_table_from_asyncio(cookie_file: Path) -> None:
     async def main() -> None:
-        async with aio.Node("one", cookie_file=cookie_file) as one:
+        async with aio.Node("one", cookie_file=cookie_file, in_memory=True) as one:
             people = await one.table("people", Person)
             await asyncio.gather(*(people.set(str(number), Person(number, [])) for number in range(100)))
             assert await people.get("7") == Person(7, [])
@@ -91,6 +91,11 @@ def test_a_table_from_asyncio(cookie_file: Path) -> None:
 
 
 def test_a_table_keeps_its_node(cookie_file: Path) -> None:
-    people = Node("one", cookie_file=cookie_file).table("people")
+    people = Node("one", cookie_file=cookie_file, in_memory=True).table("people")
     people.set("ada", 1815)
     assert people.get("ada") == 1815
+
+
+def test_a_table_needs_a_data_directory(node_of: NodeOf) -> None:
+    with pytest.raises(Error, match="needs a data directory"):
+        node_of("one").table("people")

@@ -43,8 +43,8 @@ pub(crate) struct Parts {
     pub(crate) holds_store_version: bool,
     #[cfg(feature = "durable")]
     pub(crate) archive: Option<durable::Archive>,
+    pub(crate) allows_memory: bool,
     /// `None` unless the node's settings state it.
-    #[cfg(feature = "durable")]
     pub(crate) expected_members: Option<usize>,
 }
 
@@ -69,6 +69,8 @@ impl Running {
             search: search.progress(),
             lookup: search.lookup(),
             data_dir,
+            allows_memory: parts.allows_memory,
+            expected_members: parts.expected_members,
             pace,
             holds_store_version,
         };
@@ -76,10 +78,6 @@ impl Running {
         #[cfg(feature = "durable")]
         if let Some(archive) = parts.archive {
             layers.durable.set_archive(archive);
-        }
-        #[cfg(feature = "durable")]
-        if let Some(members) = parts.expected_members {
-            layers.durable.set_expected_members(members);
         }
         let (members, kernel, routes) = (Arc::clone(&away), base.kernel.clone(), Arc::clone(&relay));
         layers.keyed.fail_calls_across_cuts(move |node| {

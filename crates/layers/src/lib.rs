@@ -62,6 +62,10 @@ pub struct Base {
     pub lookup: Lookup,
     /// The data directory, if there is one.
     pub data_dir: Option<PathBuf>,
+    /// Whether tables and a voter may do without one.
+    pub allows_memory: bool,
+    /// The size of the cluster, if the node's settings state it.
+    pub expected_members: Option<usize>,
     /// The pace of failure detection, which the locks follow.
     pub pace: Pace,
     /// Whether the durable store must keep its version.
@@ -103,13 +107,14 @@ macro_rules! layers {
 }
 
 layers! {
+    // First: what the others report of a node that was still alone must not pass for its state after it has met a seed.
+    discovery: discovery::Discovery,
     pub keyed: KeyedLayer,
     #[cfg(feature = "durable")] pub durable: DurableLayer,
     #[cfg(feature = "table")] pub tables: TableLayer,
     groups: groups::GroupLayer,
     // After the tables: it compares its tokens with their fences.
     #[cfg(feature = "locks")] pub locks: LockLayer,
-    discovery: discovery::Discovery,
     disk: disk::Disk,
     panics: panics::PanicReport,
 }

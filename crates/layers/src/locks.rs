@@ -49,6 +49,9 @@ impl LockLayer {
         let service =
             Service::with_deadlines(Arc::clone(&base.net), base.data_dir.clone(), genserver::remaining)
                 .patience(base.pace.patience());
+        if !base.allows_memory {
+            service.require_data_dir();
+        }
         base.servers.statistics().insert(service.operations());
         let (gossip, me) = (base.gossip.clone(), base.servers.node().clone());
         Self {

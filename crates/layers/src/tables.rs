@@ -38,6 +38,9 @@ impl TableLayer {
     pub(super) fn new(base: &Base) -> Self {
         let tables =
             Tables::new(base.servers.clone(), base.data_dir.as_ref().map(|folder| folder.join(FOLDER)));
+        if !base.allows_memory {
+            tables.require_folder();
+        }
         let (inbox, operator) = (Arc::new(tables.clone()), Operator::new(tables.clone()));
         Self {
             base: base.clone(),
@@ -58,7 +61,7 @@ impl TableLayer {
     ///
     /// # Errors
     ///
-    /// [`OpenError`] for an invalid name or replication factor.
+    /// [`OpenError`] for an invalid name or replication factor, and if the node has no data directory.
     pub async fn open_or_retry<T: Wire>(
         self: Arc<Self>,
         name: &str,
@@ -68,7 +71,9 @@ impl TableLayer {
         let open = move || layer.tables().table::<T>(&table).copies(copies).open();
         match open().await {
             Ok(_) => Ok(None),
-            Err(error @ (OpenError::Name { .. } | OpenError::Copies { .. })) => Err(error),
+            Err(error @ (OpenError::Name { .. } | OpenError::Copies { .. } | OpenError::NoDataDir)) => {
+                Err(error)
+            }
             Err(error) => {
                 self.retried().insert(name.to_owned());
                 let subject = subject(name);

@@ -58,6 +58,11 @@ pub enum OpenError {
         /// The verification error.
         reason: String,
     },
+    /// This node would be a voter, has no data directory, and does not allow a voter in memory. No voter was started.
+    #[error(
+        "a lock voter needs a data directory: set `data_dir` or `--data-dir`; if its fencing tokens may begin again after a restart, set `in_memory` or `--in-memory`"
+    )]
+    NoDataDir,
 }
 
 /// Why a lock was not granted.

@@ -24,6 +24,11 @@ pub enum OpenError {
         /// The replication factor that was requested.
         copies: usize,
     },
+    /// The node has no data directory, and does not allow tables in memory.
+    #[error(
+        "a table needs a data directory: set `data_dir` or `--data-dir`; for one that a restart may lose, set `in_memory` or `--in-memory`"
+    )]
+    NoDataDir,
     /// The table has another type or another replication factor.
     #[error("table `{name}` {at} has {known}, not {given}")]
     Unlike {

@@ -41,6 +41,8 @@ class Node(Caller):
     unless it reaches a seed in that many seconds. For clusters that use TLS, `tls` is a directory with `tls.crt`,
     `tls.key` and `ca.crt`. The certificate must name `id`.
 
+    Tables need a `data_dir`. `in_memory` allows them without one, and a restart may then lose acknowledged writes.
+
     `durable` opens the durable store in `data_dir`. It is the id of the store's founder, the same on every node. `shards` and
     the replication factor `copies` apply when the store is founded. `hold_store_version` keeps the store at the version of the
     previous release, so that all nodes can still be rolled back. A store of an earlier version then fails the start.
@@ -59,6 +61,7 @@ class Node(Caller):
         tls: str | os.PathLike[str] | None = None,
         ring: str | None = None,
         data_dir: str | os.PathLike[str] | None = None,
+        in_memory: bool = False,
         weight: int | None = None,
         zone: str | None = None,
         durable: str | None = None,
@@ -76,6 +79,7 @@ class Node(Caller):
             cookie_file=cookie_file, tls=tls, listen=listen, advertise=advertise, ring=ring, data_dir=data_dir, zone=zone
         )
         given |= settings(hold_store_version="true" if hold_store_version else None, archive=archive)
+        given |= settings(in_memory="true" if in_memory else None)
         store = None if durable is None else (durable, shards, copies)
         with _advising_workers():
             self._adopt(_native.Peer.start(id, texts(meet), weight, given, store, within))
@@ -239,8 +243,8 @@ class Node(Caller):
     def table(self, name: str, of: Any = Any, *, copies: int = COPIES) -> Table[Any]:
         """Opens a table: values of the type `of`, replicated on `copies` members.
 
-        Every member that may own keys opens it in the same way, right after it has started. Without a `data_dir`, a node keeps
-        its replicas only in memory.
+        Every member that may own keys opens it in the same way, right after it has started. It raises `Error` unless the node
+        has a `data_dir`, or `in_memory`.
         """
         return Table(self, self._native.table(name, copies), of)
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ pub(crate) async fn run(
     mut input: Lines<BufReader<Stdin>>,
 ) -> Result<(), Failed> {
     let builder = Cluster::builder(id).listen("127.0.0.1:0").weight(0).cookie_file(cookie).meet(seed);
-    let cluster = builder.start().await?;
+    let cluster = builder.data_dir(Path::new(cookie).with_file_name(id)).start().await?;
     let (table, locks) = open(&cluster, voters).await?;
     let held = locks.write(id).within(GRANTED_WITHIN).await?;
     let mut writer = Writer { id, table: &table, acknowledged: 0 };

@@ -15,6 +15,16 @@ pub(super) struct Exception {
 
 pub(super) const EXCEPTIONS: &[Exception] = &[
     Exception {
+        heading: "Tables and lock voters need a data directory",
+        file: "docs/pages/tables.md",
+        edits: &[("Cookie::generate()?).start()", "Cookie::generate()?).in_memory().start()")],
+    },
+    Exception {
+        heading: "Tables and lock voters need a data directory",
+        file: "docs/pages/locks.md",
+        edits: &[("Cookie::generate()?).start()", "Cookie::generate()?).in_memory().start()")],
+    },
+    Exception {
         heading: "A step whose name repeats needs an `input`",
         file: "examples/agents/src/jobs.rs",
         edits: &[("step.queue(MODEL)", "step.repeated().queue(MODEL)")],

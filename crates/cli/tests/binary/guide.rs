@@ -201,8 +201,9 @@ async fn deployed<'a>(place: &'a Place, example: &str, id: &str, port: &str) -> 
         };
         command.env(name, value);
     }
-    // Compose leaves these two to the image.
+    // Compose leaves these to the image.
     command.env("CLUSTERLUCK_ID", id).env("CLUSTERLUCK_LISTEN", "127.0.0.1:0");
+    command.env("CLUSTERLUCK_DATA_DIR", place.path().join(id));
     place.started(id, command).await
 }
 

@@ -137,7 +137,8 @@ async fn sixty_four_holders_lose_no_increment_whatever_happens_to_the_voters() {
     let (record, mut holders, mut clusters) = (Arc::new(Record::default()), JoinSet::new(), Vec::new());
     let turns = Arc::new(tokio::sync::Mutex::new(pace(100)));
     for (at, id) in [(4, "left"), (5, "right")] {
-        let builder = Cluster::builder(id).cookie_file(place.cookie()).advertise(network.front(at));
+        let builder =
+            Cluster::builder(id).cookie_file(place.cookie()).advertise(network.front(at)).in_memory();
         let cluster = builder.meet(network.front(0)).start().await.unwrap();
         network.order(&format!("{id}={}", cluster.listens_at().unwrap())).await;
         let counter = cluster.table::<Json>("counters").open().await.unwrap();

@@ -22,7 +22,7 @@ async fn start<'a>(place: &'a Place, ids: &[&str]) -> (Node<'a>, Vec<Node<'a>>, 
     for id in ids {
         others.push(place.node(id, &["--locks", NAMED, "--meet", &meet]).await);
     }
-    let holder = Cluster::builder("holder").cookie_file(place.cookie()).meet(&meet);
+    let holder = Cluster::builder("holder").cookie_file(place.cookie()).in_memory().meet(&meet);
     (ash, others, holder.start_joined(Duration::from_secs(60)).await.unwrap())
 }
 

@@ -155,6 +155,7 @@ async fn a_program_takes_its_settings_from_the_environment_and_hands_over_on_sig
         ("ZONE", "north"),
         ("TAGS", "role=shop, tier=1"),
         ("TABLES", "t:1"),
+        ("IN_MEMORY", "true"),
         ("GRACE", "2m"),
         ("LEAVE_ON_EXIT", "true"),
     ] {

@@ -108,6 +108,9 @@ impl Place {
         if !more.contains(&"--cookie-file") {
             command.arg("--cookie-file").arg(self.cookie());
         }
+        if !more.contains(&"--data-dir") {
+            command.arg("--in-memory");
+        }
         command.args(more);
         self.started(id, command).await
     }

@@ -176,3 +176,14 @@ async fn a_full_disk_refuses_writes_and_reads_go_on() {
     std::fs::remove_file(&seen).unwrap();
     ash.change(&["table", "people", "set", &refused, &large]).await;
 }
+
+#[tokio::test]
+async fn a_table_or_a_voter_without_a_data_directory_fails_the_start() {
+    let place = Place::new();
+    let cookie = place.cookie().display().to_string();
+    for layer in [["--table", "people"], ["--locks", "ash"]] {
+        let start = ["--cookie-file", &cookie, "start", "ash", "--listen", "127.0.0.1:0", "--stop-on-eof"];
+        let failure = place.run(&[&start[..], &layer].concat()).await.failure();
+        assert!(failure.contains("--data-dir") && failure.contains("--in-memory"), "{failure}");
+    }
+}

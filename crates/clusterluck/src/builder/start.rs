@@ -15,11 +15,12 @@ use crate::start_error::StartError;
 use crate::user_cookie;
 
 impl Builder {
-    pub(super) async fn start_node(self) -> Result<Cluster, StartError> {
+    pub(super) async fn start_node(mut self) -> Result<Cluster, StartError> {
         // The store reports its founder itself.
         for (name, value) in self.settings().into_iter().filter(|(name, _)| *name != "DURABLE") {
             self.warn_of_disagreement(name, &value, &value);
         }
+        self.data_dir = self.data_dir.map(|folder| storage::absolute(&folder));
         let id = NodeId::new(&self.id).map_err(|source| StartError::Id { id: self.id.clone(), source })?;
         let ring = RingName::new(self.ring.as_deref().unwrap_or(RING))?;
         let listen = parse(&self.listen)?;
@@ -102,7 +103,7 @@ impl Builder {
                     holds_store_version: self.holds_store_version,
                     #[cfg(feature = "durable")]
                     archive: self.archive,
-                    #[cfg(feature = "durable")]
+                    allows_memory: self.allows_memory,
                     expected_members: self.members,
                 };
                 Box::pin(Cluster::assemble(parts, self.declarations)).await

@@ -15,7 +15,7 @@ impl Cluster {
     /// # use clusterluck::{Cluster, netkernel::Cookie};
     /// # #[tokio::main]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let cluster = Cluster::builder("ash").cookie(Cookie::generate()?).start().await?;
+    /// # let cluster = Cluster::builder("ash").cookie(Cookie::generate()?).in_memory().start().await?;
     /// # let voters = ["ash"];
     /// let locks = cluster.locks(voters).await?; // such as ["ash", "birch", "cedar"]
     /// let lock = locks.write("billing").await?; // waits for at most 30 s
@@ -25,7 +25,7 @@ impl Cluster {
     /// # }
     /// ```
     ///
-    /// A voter keeps its state in the node's [data directory](crate::Builder::data_dir), or in memory if it has none.
+    /// A voter needs a [data directory](crate::Builder::data_dir), or [`in_memory`](crate::Builder::in_memory).
     /// See [`lock`](crate::lock) for the guarantees.
     ///
     /// # Errors

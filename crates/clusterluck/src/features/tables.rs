@@ -15,7 +15,7 @@ impl Cluster {
     /// # use clusterluck::{Cluster, netkernel::Cookie};
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let cluster = Cluster::builder("one").cookie(Cookie::generate()?).start().await?;
+    /// # let cluster = Cluster::builder("one").cookie(Cookie::generate()?).in_memory().start().await?;
     /// let people = cluster.table::<String>("people").copies(3).open().await?;
     /// people.set("ada", "countess".into()).await?;
     /// assert_eq!(people.get("ada").await?.as_deref(), Some("countess"));
@@ -23,8 +23,8 @@ impl Cluster {
     /// # }
     /// ```
     ///
-    /// It is on disk where the node has a [data directory](crate::Builder::data_dir). See [`table`](crate::table) for the
-    /// guarantees.
+    /// It needs a [data directory](crate::Builder::data_dir), or [`in_memory`](crate::Builder::in_memory). See [`table`](crate::table)
+    /// for the guarantees.
     pub fn table<T: Wire>(&self, name: &str) -> Open<T> {
         self.layers().tables.tables().table(name)
     }

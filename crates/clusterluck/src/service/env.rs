@@ -39,6 +39,7 @@ impl Builder {
     /// | `COOKIE_FILE`, or else `COOKIE` | [`cookie_file`](Self::cookie_file) or [`cookie`](Self::cookie) |
     /// | `MEET`, `EXPECT`, `RING` | [`meet`](Self::meet), [`expect`](Self::expect), [`ring`](Self::ring) |
     /// | `DATA_DIR`, `WEIGHT`, `ZONE`, `TAGS` | [`data_dir`](Self::data_dir), [`weight`](Self::weight), [`zone`](Self::zone), [`tag`](Self::tag) |
+    /// | `IN_MEMORY` | [`in_memory`](Self::in_memory) |
     /// | `PACE`, `REMOVE_AFTER`, `REMOVE_MAX` | [`detector`](Self::detector) and [`removal`](Self::removal) |
     /// | `GRACE`, `LEAVE_ON_EXIT`, `METRICS_LISTEN` | [`grace`](Self::grace), [`leave_on_exit`](Self::leave_on_exit), [`metrics_listen`](Self::metrics_listen) |
     /// | `TLS`, `DURABLE`, `LOCKS`, `TABLES` | `tls`, `durable`, `locks`, and tables of JSON values. Each needs its feature |
@@ -191,6 +192,9 @@ impl Env {
 
     fn process(&self, mut builder: Builder) -> Result<Builder, EnvError> {
         builder = self.apply(builder, "DATA_DIR", parse::<String>, Builder::data_dir)?;
+        if self.read("IN_MEMORY", variable::boolean)? == Some(true) {
+            builder = builder.in_memory();
+        }
         builder = self.apply(builder, "GRACE", duration, Builder::grace)?;
         builder = self.apply(builder, "METRICS_LISTEN", address, Builder::metrics_listen)?;
         self.apply(builder, "LEAVE_ON_EXIT", variable::boolean, Builder::leave_on_exit)

@@ -17,9 +17,13 @@ pub(crate) fn cookie(other: bool) -> Cookie {
     (if other { "1" } else { "0" }).repeat(64).parse().unwrap()
 }
 
-/// A node in memory, listening on any port of the host of its name.
+/// A node in memory unless it gets a data directory, listening on any port of the host of its name.
 pub(crate) fn builder(network: &MemoryNetwork, name: &str) -> Builder {
-    Cluster::builder(name).cookie(cookie(false)).transport(network.host(name)).listen(format!("{name}:0"))
+    Cluster::builder(name)
+        .cookie(cookie(false))
+        .transport(network.host(name))
+        .listen(format!("{name}:0"))
+        .in_memory()
 }
 
 pub(crate) async fn node(network: &MemoryNetwork, name: &str) -> Cluster {

@@ -73,6 +73,7 @@ impl OpenLocks {
 
     async fn open(self) -> Result<Locks, LocksError> {
         let (voters, layer) = (self.voters?, self.layer);
+        layer.service.check_data_dir(&voters)?;
         layer.expect(&voters);
         let deadline = Instant::now().checked_add(self.within);
         let absent = |view: &View| -> Vec<NodeId> {
@@ -121,6 +122,7 @@ impl OpenLocks {
     #[doc(hidden)]
     pub fn keep(self) -> Result<impl Future<Output = ()> + Send + use<>, LocksError> {
         let (voters, layer, lease, within) = (self.voters?, self.layer, self.lease, self.within);
+        layer.service.check_data_dir(&voters)?;
         layer.expect(&voters);
         layer.opened().is_retried = true;
         Ok(async move {
