@@ -121,6 +121,7 @@ impl Peer {
                 "archive" => builder.archive(
                     value.parse::<Archive>().map_err(|error| PyValueError::new_err(error.to_string()))?,
                 ),
+                "in_memory" => builder.in_memory(),
                 "hold_store_version" => builder.hold_store_version(value == "true"),
                 name => return Err(PyValueError::new_err(format!("a node has no setting `{name}`"))),
             };
@@ -332,6 +333,7 @@ impl Peer {
         within: Option<f64>,
     ) -> PyResult<Self> {
         let within = within.map(seconds).transpose()?;
+        let builder = builder.defer_readiness();
         Self::start_on(py, 2, async move {
             let cluster = match within {
                 Some(within) => builder.start_joined(within).await,
@@ -346,6 +348,7 @@ impl Peer {
                 cluster.shutdown(Duration::ZERO).await;
                 return Err(failed(error));
             }
+            cluster.set_starting(false);
             Ok(Sender::Node(cluster))
         })
     }

@@ -32,13 +32,14 @@ impl Builder {
         })
     }
 
-    /// Declares a table with three replicas. The node does not start unless it can open the table.
+    /// Declares a table with three replicas. The node does not start unless it can open the table, which needs a
+    /// [data directory](Self::data_dir) or [`in_memory`](Self::in_memory).
     ///
     /// ```
     /// # use clusterluck::{Cluster, netkernel::Cookie};
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let cluster = Cluster::builder("one").cookie(Cookie::generate()?).table::<String>("people").start().await?;
+    /// let cluster = Cluster::builder("one").cookie(Cookie::generate()?).in_memory().table::<String>("people").start().await?;
     /// let people = cluster.table::<String>("people").open().await?; // a handle of the open table
     /// people.set("ada", "countess".into()).await?;
     /// # Ok(())
@@ -95,12 +96,23 @@ impl Builder {
     /// Declares the lock voters, the same on every node. If this node is one of them, it votes from its start on, and is not
     /// [ready](Cluster::health) while its voter cannot start or is behind. [`Cluster::locks`] opens a session for the program.
     ///
-    /// The start does not wait for the other voters, because they may be started after this node.
+    /// The start does not wait for the other voters, because they may be started after this node. It fails on a voter
+    /// without a [data directory](Self::data_dir) or [`in_memory`](Self::in_memory).
     #[cfg(feature = "locks")]
     pub fn locks<I: AsRef<str>>(self, voters: impl IntoIterator<Item = I>) -> Self {
         let voters: Vec<String> = voters.into_iter().map(|voter| voter.as_ref().to_owned()).collect();
         self.declare(|cluster| async move {
             cluster.run(cluster.locks(voters).keep()?);
+            Ok(())
+        })
+    }
+
+    /// Keeps the node from being ready until [`Cluster::set_starting`] ends that. It is for the command line and the Python package, which open
+    /// data after their node has started.
+    #[doc(hidden)]
+    pub fn defer_readiness(self) -> Self {
+        self.declare(|cluster| async move {
+            cluster.set_starting(true);
             Ok(())
         })
     }

@@ -5,7 +5,7 @@ mod failure;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::builder::{EnumValueParser, PathBufValueParser, StringValueParser};
 use clap::{Args, ValueEnum};
 use clusterluck::control::process::Signals;
@@ -16,7 +16,7 @@ use clusterluck::lock::Voters;
 use clusterluck::netkernel::input::variable;
 use clusterluck::netkernel::{Address, Cookie, NodeId, Stopped};
 use clusterluck::service::Exporter;
-use clusterluck::table::Json;
+use clusterluck::table::{Json, OpenError};
 use clusterluck::{Cluster, NotJoined};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
@@ -54,6 +54,10 @@ pub(crate) struct Start {
     /// The directory for this node's tables, durable store, locks and membership
     #[arg(long, value_name = "PATH", env = "CLUSTERLUCK_DATA_DIR", value_parser = Trimmed(PathBufValueParser::new()))]
     data_dir: Option<PathBuf>,
+
+    /// Without --data-dir, keep tables and lock votes in memory; a restart may then lose writes and reuse fencing tokens
+    #[arg(long, env = "CLUSTERLUCK_IN_MEMORY", value_parser = Trimmed(variable::boolean))]
+    in_memory: bool,
 
     /// The node's weight: the number of its points on the ring; 0 owns no keys [default: 160]
     #[arg(short, long, value_parser = Trimmed(weight), allow_negative_numbers = true, env = "CLUSTERLUCK_WEIGHT")]
@@ -231,7 +235,17 @@ impl Start {
     }
 
     async fn start(&self, cookie: Option<Cookie>, options: &Options) -> Result<Cluster> {
-        let mut builder = Cluster::builder(self.id.as_str()).listen(self.listen.to_string());
+        let mut builder =
+            Cluster::builder(self.id.as_str()).listen(self.listen.to_string()).defer_readiness();
+        // Tables are opened when the node has joined its ring.
+        ensure!(
+            self.tables.iter().flatten().next().is_none() || self.data_dir.is_some() || self.in_memory,
+            "--table: {}",
+            OpenError::NoDataDir
+        );
+        if self.in_memory {
+            builder = builder.in_memory();
+        }
         if !self.locks.is_empty() {
             Voters::new(self.locks.iter().flatten()).context("--locks")?;
             builder = builder.locks(self.locks.iter().flatten());
@@ -285,6 +299,12 @@ impl Start {
             .start()
             .await
             .map_err(|error| failure::explain(error, &self.id, self.data_dir.as_deref()))?;
+        self.open(&cluster).await?;
+        Ok(cluster)
+    }
+
+    /// Opens the data that the node keeps. It answers commands meanwhile, and is not ready.
+    async fn open(&self, cluster: &Cluster) -> Result<()> {
         cluster
             .spawn(echo::NAME, Echo::new(self.id.clone()))
             .await
@@ -299,7 +319,8 @@ impl Start {
         for (name, copies) in self.tables.iter().flatten() {
             cluster.open_table_or_retry::<Json>(name, *copies).await.context("--table")?;
         }
-        Ok(cluster)
+        cluster.set_starting(false);
+        Ok(())
     }
 
     /// Reports that the node is ready, and serves its metrics. It never returns.

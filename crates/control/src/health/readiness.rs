@@ -2,7 +2,7 @@
 //!
 //! A node waits only for members that are up and have the same data. So a stopped cluster can be started one node at a time, and
 //! a new table can be rolled out. Once a node has caught up it stays ready, so neither a partition nor a change of the ring takes
-//! the cluster out of service. The one exception is the durable store: a node without it waits for every member that may have it.
+//! the cluster out of service. The one exception is the durable store: a node without it waits for every member and seed that may have it.
 //!
 //! Readiness governs progress, not safety. It relies on the failure detector, so it cannot show that stopping another node is
 //! safe. `risk` does that.
@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use netkernel::Net;
 
-use super::census::Census;
+use super::census::{Census, Reply};
 use crate::node::Operated;
 use crate::node::commands::Run;
 use crate::protocol::failure::Failure;
@@ -38,6 +38,8 @@ impl Health {
 
 pub(crate) async fn health(node: &Operated) -> Health {
     let me = node.kernel.local().id;
+    // Before the status, which may lack the data that is opened meanwhile.
+    let is_starting = node.is_starting.load(Ordering::SeqCst);
     let has_caught_up = node.has_caught_up.load(Ordering::Relaxed);
     let census = match has_caught_up && node.has_every_dataset.load(Ordering::Relaxed) {
         true => Census::default(),
@@ -47,7 +49,7 @@ pub(crate) async fn health(node: &Operated) -> Health {
         Some(status) => status.clone(),
         None => node.status().await,
     };
-    let mut obstacles = Vec::new();
+    let mut obstacles = Vec::from_iter(is_starting.then(|| "it is starting".to_owned()));
     match node.gossip.view().member(&me).map(|member| member.status) {
         None => obstacles.push(NO_RING.to_owned()),
         Some(gossip::Status::Draining) => obstacles.push("it is stopping, or leaving the ring".to_owned()),
@@ -74,7 +76,16 @@ fn catching_up(census: &Census, me: &str) -> Vec<String> {
     let Some(status) = census.status(me) else { return Vec::new() };
     let mut obstacles: Vec<String> = status.datasets.iter().filter_map(|own| behind(census, own)).collect();
     obstacles.extend(lacking(census, me, status));
+    obstacles.extend(unanswered(census, me));
     obstacles
+}
+
+/// Without the answer of an owner, this node cannot know which data it lacks.
+fn unanswered(census: &Census, me: &str) -> Option<String> {
+    let owners = || census.0.iter().filter(|(id, entry)| *id != me && entry.owns_keys);
+    let (silent, _) = owners().find(|(_, entry)| matches!(entry.reply, Reply::Silent))?;
+    let has_answer = owners().any(|(_, entry)| entry.status().is_some());
+    (!has_answer).then(|| format!("{silent} is not known to be down, and no member has reported its data"))
 }
 
 fn behind(census: &Census, own: &Dataset) -> Option<String> {
@@ -150,7 +161,6 @@ const NO_RING: &str = "it is in no ring: check its log, and run `clusterluck joi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::census::Reply;
     use crate::health::census::fixtures::{census, has, nothing, table, voter};
     use crate::protocol::status::ReplicaState::{CatchingUp, NoLeader, Serving, Unknown};
 
@@ -176,6 +186,16 @@ mod tests {
     fn the_first_node_of_a_stopped_cluster_or_of_a_new_table_waits_for_nobody() {
         assert!(catching_up(&census([starting(), Reply::Down, Reply::Down]), "a").is_empty());
         assert!(catching_up(&census([starting(), nothing(), nothing()]), "a").is_empty());
+    }
+
+    #[test]
+    fn a_node_whose_members_are_all_silent_is_not_ready() {
+        let silent = census([nothing(), Reply::Down, Reply::Silent]);
+        assert_eq!(
+            catching_up(&silent, "a"),
+            ["c is not known to be down, and no member has reported its data"]
+        );
+        assert!(catching_up(&census([nothing(), nothing(), Reply::Silent]), "a").is_empty());
     }
 
     #[test]

@@ -46,6 +46,8 @@ pub(crate) struct Operated {
     pub(crate) tasks: Tasks,
     /// The node is shutting down.
     pub(crate) stop: CancellationToken,
+    /// Its program has yet to open some of its data.
+    pub(crate) is_starting: AtomicBool,
     /// The node has been ready before, while other members were present.
     pub(crate) has_caught_up: AtomicBool,
     /// It then also had every dataset open that other members had.

@@ -18,7 +18,7 @@ mod rotation;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -121,6 +121,7 @@ impl Server {
             journal,
             tasks,
             stop,
+            is_starting: AtomicBool::new(false),
             has_caught_up: AtomicBool::new(false),
             has_every_dataset: AtomicBool::new(false),
             last_health: LastHealth::new(),
@@ -177,6 +178,11 @@ impl Server {
                 shared.answers.forget(answer);
             }
         });
+    }
+
+    /// A node is not ready while its program is still opening the data that it is configured to keep.
+    pub fn set_starting(&self, is_starting: bool) {
+        self.0.node.is_starting.store(is_starting, Ordering::SeqCst);
     }
 
     /// Rejects further commands, and cancels those that are running.
@@ -281,6 +287,7 @@ fn built_in() -> Commands {
     commands.lacks::<crate::SetReplicationFactor>("durable");
     commands.lacks::<crate::SplitShard>("durable");
     commands.lacks::<crate::SetGrowing>("durable");
+    commands.lacks::<crate::InitStore>("durable");
     commands.lacks::<crate::ReadCatalog>("durable");
     commands.lacks::<crate::ListDurableKeys>("durable");
     commands.lacks::<crate::ReadRows>("durable");

@@ -4,6 +4,7 @@ use clusterluck::StartError;
 use clusterluck::gossip::liveness::Liveness;
 
 use super::*;
+use crate::common::cookie;
 
 #[tier::slow]
 #[tokio::test(start_paused = true)]
@@ -107,4 +108,33 @@ async fn what_is_declared_is_there_when_the_node_has_started() {
     assert!(matches!(alone().locks(["a", "b"]).start().await, Err(StartError::Locks(_))));
     // The failed starts have released the data directory.
     alone().table::<u64>("numbers").start().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn tables_and_voters_need_a_data_directory() {
+    let network = MemoryNetwork::new();
+    let node =
+        |id| Cluster::builder(id).cookie(cookie(false)).transport(network.host(id)).listen(format!("{id}:0"));
+    let is_refusal = |error: &dyn std::fmt::Display| error.to_string().contains("needs a data directory");
+    assert!(is_refusal(&node("a").table::<u64>("numbers").start().await.unwrap_err()));
+    assert!(is_refusal(&node("a").locks(ABC).start().await.unwrap_err()));
+    let diskless = node("b").start().await.unwrap();
+    assert!(is_refusal(&diskless.table::<u64>("numbers").open().await.unwrap_err()));
+    assert!(is_refusal(&diskless.locks(["b"]).await.unwrap_err()));
+
+    // A member that does not vote needs none, and cannot be made a voter.
+    let folder = tempfile::tempdir().unwrap();
+    let voter = node("a").data_dir(folder.path()).locks(["a"]).start().await.unwrap();
+    diskless.meet(voter.address().to_string()).await.unwrap();
+    let locks = diskless.locks(["a"]).await.unwrap();
+    assert!(is_refusal(&locks.replace(&voter.id(), &diskless.id()).await.unwrap_err()));
+    assert_eq!(locks.write("billing").await.unwrap().token(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_not_ready_while_its_program_opens_its_data() {
+    let node = builder(&MemoryNetwork::new(), "a").defer_readiness().start().await.unwrap();
+    assert_eq!(node.health().await.obstacles, ["it is starting"]);
+    node.set_starting(false);
+    assert!(node.health().await.is_ready());
 }
