@@ -115,7 +115,9 @@ def test_a_rollback_keeps_what_its_class_lacks_and_an_upgrade_drops_it(deploy: D
 
 
 @pytest.mark.skipif(not COMMAND.exists(), reason="the command line is not built")
-def test_a_state_in_the_form_of_0_1_2_is_read_and_an_upgrade_fills_a_log(deploy: Deploy, tmp_path: Path) -> None:
+def test_a_state_in_the_form_of_0_1_2_is_read_and_an_upgrade_fills_a_log(
+    deploy: Deploy, node_of: NodeOf, cookie_file: Path, tmp_path: Path
+) -> None:
     @dataclass
     class Listed(Scripted):
         history: list[str] = field(default_factory=list)
@@ -134,6 +136,10 @@ def test_a_state_in_the_form_of_0_1_2_is_read_and_an_upgrade_fills_a_log(deploy:
     assert released in backup.read_bytes()
     place = ["--node", "one", "--data-dir", str(tmp_path), "--shards", "1", "--copies", "1"]
     subprocess.run([str(COMMAND), "durable", "restore", str(backup), *place], check=True, timeout=PATIENCE)
+    with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
+        node.wait_for_store(PATIENCE)
+        towards = ["--cookie-file", str(cookie_file), "-p", node.address.rpartition(":")[2]]
+        subprocess.run([str(COMMAND), *towards, "durable", "writable", "--yes"], check=True, timeout=PATIENCE)
     with deploy(Listed) as carts:
         assert script(carts, lambda cart: cart.history) == ["held"]
     with deploy(NewCart, version=2, upgrades={1: into_log}) as carts:

@@ -52,9 +52,9 @@ pub use protocol::bench::{Bench, Measurement, Stand};
 pub use protocol::calls::{Call, CallKey, Cast, JsonMessage, MessageInfo, Messages};
 pub use protocol::depart::{Depart, Departed};
 pub use protocol::durable::{
-    BackUpStore, BackupPart, CollectionInfo, DiscardFailing, EndTurn, InspectKey, LostShard, PendingInfo,
-    RecoverStore, RetryFailing, SetGrowing, SetReplicationFactor, ShardInfo, ShardReplica, Shards,
-    SplitShard, StoreInfo, StoredKey,
+    BackUpStore, BackupPart, CollectionInfo, DiscardFailing, EndTurn, InitStore, InspectKey, LostShard,
+    PendingInfo, RecoverStore, RetryFailing, SetGrowing, SetReplicationFactor, ShardInfo, ShardReplica,
+    Shards, SplitShard, StoreInfo, StoredKey,
 };
 pub use protocol::durable_data::{
     ConsumerInfo, DeleteKeys, DeletePrefix, DurableKindInfo, EventInfo, EventPage, FollowLog, IndexInfo,

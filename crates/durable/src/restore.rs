@@ -59,6 +59,8 @@ pub enum RestoreError {
 /// Start that node, and the others without a store. The shards then grow to their replication factor, and accept calls. That
 /// is the backup's, unless the settings have chosen one.
 ///
+/// The store is read-only until it is [made writable](crate::Store::make_writable).
+///
 /// # Errors
 ///
 /// [`RestoreError`]

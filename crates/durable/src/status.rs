@@ -77,6 +77,8 @@ pub enum Problem {
     NotFounded {
         /// The reason for the delay.
         reason: String,
+        /// Whether this node may have lost one: it is alone, a seed is silent, or its archive is not known to be empty.
+        may_exist: bool,
     },
     /// This node has no store, and a member that may have one does not answer. This node may have lost its replicas.
     StoreUnknown {
@@ -140,7 +142,7 @@ pub enum Problem {
         /// Why not.
         reason: String,
     },
-    /// A consumer has made no progress for 30 seconds on shards that this node leads.
+    /// A consumer has made no progress for 30 seconds on shards that this node leads, or has [stopped at a gap](crate::Feed::consumer).
     ConsumerStalled {
         /// The stream.
         stream: String,
@@ -208,6 +210,16 @@ pub enum Problem {
         /// For how long this leader has seen it due.
         waiting: Duration,
     },
+    /// A shard that this node leads has had more to delete than one commit takes, for over 30 seconds. It accepts about half as many
+    /// new rows of that sort as it deletes.
+    CleanUpBehind {
+        /// The shard.
+        shard: u16,
+        /// Which, as in "expired receipts and keys".
+        rows: String,
+        /// For how long, under this leader.
+        behind: Duration,
+    },
     /// These members run a release before 0.1.6, or hold a version of the store below 5. They count as cut off until they are upgraded.
     OldMembers {
         /// The members.
@@ -251,7 +263,9 @@ impl Status {
             shards::Problem::DiskFull { available_bytes } => Some(Problem::DiskFull { available_bytes }),
             shards::Problem::StalledDisk => Some(Problem::StalledDisk),
             shards::Problem::RestoredFolder => Some(Problem::RestoredFolder),
-            shards::Problem::NotFounded { reason } => Some(Problem::NotFounded { reason }),
+            shards::Problem::NotFounded { reason, may_exist } => {
+                Some(Problem::NotFounded { reason, may_exist })
+            }
             shards::Problem::StoreUnknown { node } => Some(Problem::StoreUnknown { node }),
             shards::Problem::OtherStore { nodes } => Some(Problem::OtherStore { nodes }),
             shards::Problem::OldMembers { nodes } => Some(Problem::OldMembers { nodes }),
@@ -327,6 +341,10 @@ pub struct Counts {
     pub outbox_bytes: u64,
     /// Keys that transactions have locked now.
     pub locked_keys: u64,
+    /// The longest time for which one of the shards that it leads has now been behind with its deletions. It is near zero while all keep pace.
+    pub clean_up_backlog: Duration,
+    /// The deleted collections and ranges of logs that still have rows, up to about 8,000 for each shard that it leads.
+    pub garbage_collections: u64,
     /// The entries that its present leaders have written to their logs.
     pub log_entries: u64,
     /// The rows in those entries.

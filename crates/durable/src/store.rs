@@ -30,6 +30,17 @@ impl Store {
         &self.node
     }
 
+    /// Founds the store, as `clusterluck durable init` does. A founder waits for that if it has no seeds and other machines can reach it.
+    ///
+    /// **Do not call it at every start**: a founder that has lost its folder would found a second store.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if this node has a store or is not the founder, or if a member or the archive may have one.
+    pub async fn init(&self) -> Result<(), Error> {
+        Ok(self.host.init(self.node.system.time_allowed(None)).await?)
+    }
+
     /// Changes the replication factor to 1, 3 or 5, while calls go on. It returns when that is committed, and the replicas then move
     /// in the background. **With 1, the loss of any node's disk loses data.**
     ///
@@ -104,8 +115,7 @@ impl Store {
         Ok(self.host.archive().cloned())
     }
 
-    /// Ends the [read-only](crate::Settings::read_only) state of a restored store. **All reminders, messages and workflows that are
-    /// due then run.**
+    /// Ends the read-only state of a restored store. **All reminders, messages, consumers and workflows that are due then run.**
     ///
     /// # Errors
     ///
@@ -133,6 +143,12 @@ impl Store {
             Ok(Ok(items)) => Ok(items),
             _ => Err(Error::unavailable("this node cannot read its files")),
         }
+    }
+
+    /// For a test: counts the rows that wait for their deletion, on the shards that this node leads. It reads them all.
+    #[doc(hidden)]
+    pub async fn garbage_rows(&self) -> Result<u64, Error> {
+        self.leaders.garbage_rows().await.map_err(|_| Error::unavailable("this node cannot read its files"))
     }
 
     /// For a unit test: when the next reminder, message or expiry is due on this node. It passes over the reminders for whose kind and

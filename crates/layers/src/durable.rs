@@ -41,7 +41,6 @@ pub struct DurableLayer {
     /// Held by a command that reads the archive, which may take 128 MiB.
     reading_past: tokio::sync::Mutex<()>,
     archive: OnceLock<Archive>,
-    expected_members: OnceLock<usize>,
     /// Whether the node itself retries an `open` that has failed.
     is_retried: AtomicBool,
 }
@@ -64,7 +63,6 @@ impl DurableLayer {
             backups: Mutex::default(),
             reading_past: tokio::sync::Mutex::default(),
             archive: OnceLock::new(),
-            expected_members: OnceLock::new(),
             is_retried: AtomicBool::new(false),
         }
     }
@@ -79,11 +77,6 @@ impl DurableLayer {
         self.archive.get_or_init(|| archive);
     }
 
-    /// A founder without seeds then waits for this many members. Call it before the store is opened.
-    pub fn set_expected_members(&self, members: usize) {
-        self.expected_members.get_or_init(|| members);
-    }
-
     /// The default settings. Only a node without seeds founds a store.
     pub fn settings(&self) -> Settings {
         self.complete(Settings::default(), None)
@@ -95,10 +88,10 @@ impl DurableLayer {
             Some(founder) => founder == self.node().as_str(),
             None => !self.base.search.borrow().has_seeds(),
         });
-        if let Some(members) = self.expected_members.get()
+        if let Some(members) = self.base.expected_members
             && !self.base.search.borrow().has_seeds()
         {
-            settings = settings.founding_members(*members);
+            settings = settings.founding_members(members);
         }
         let settings = self.archive.get().cloned().into_iter().fold(settings, Settings::archive);
         if self.base.holds_store_version { settings.hold_version(true) } else { settings }

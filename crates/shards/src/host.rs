@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -10,9 +10,11 @@ use bytes::Bytes;
 use consensus::Reopening;
 use netkernel::host::Tasks;
 use netkernel::{Dispatch, Net, NodeId, Peer, Refusal, Responder, Role, ServerName};
+use storage::Directory;
 use tokio::sync::OnceCell;
 
 use crate::archive::Archive;
+use crate::copies;
 use crate::disk::{self, Disk};
 use crate::error::{Error, FactorError, OpenError, SplitError};
 use crate::format::{Answer, Flag, Greeting, ReplicaRequest, Request, ShardId, Survivor};
@@ -35,7 +37,10 @@ struct Shared {
     net: Arc<dyn Net>,
     router: Arc<Router>,
     topology: Arc<dyn Topology>,
+    data_dir: Option<Directory>,
     folder: Option<PathBuf>,
+    /// Missing files have vanished then, and are not created again.
+    expects_files: AtomicBool,
     phase: Mutex<Phase>,
     /// Those of the first `open` that succeeds.
     settings: OnceCell<Settings>,
@@ -43,6 +48,7 @@ struct Shared {
     /// Held while the files are opened.
     opening: tokio::sync::RwLock<()>,
     rebuilds: AtomicU64,
+    is_copy: Arc<AtomicBool>,
 }
 
 #[derive(Clone)]
@@ -72,11 +78,14 @@ impl Host {
             net,
             router,
             topology,
+            data_dir: data_dir.map(Directory::new),
             folder: data_dir.map(disk::folder_in),
+            expects_files: AtomicBool::new(false),
             phase: Mutex::new(Phase::Closed),
             settings: OnceCell::new(),
             opening: tokio::sync::RwLock::new(()),
             rebuilds: AtomicU64::new(0),
+            is_copy: Arc::default(),
         }))
     }
 
@@ -106,6 +115,7 @@ impl Host {
                 Err(OpenError::Damaged { .. }) if !shared.is_alone() => None,
                 Err(error) => return Err(error),
             };
+            shared.expects_files.store(true, Ordering::Relaxed);
             shared.tasks.spawn(Arc::clone(shared).supervise(node, settings.clone(), application));
             Ok::<_, OpenError>(settings.clone())
         };
@@ -116,6 +126,20 @@ impl Host {
     #[must_use]
     pub fn was_opened(&self) -> bool {
         self.0.settings.initialized()
+    }
+
+    /// Whether the files that it has opened are a copy, and it has not [adopted](Self::adopt_copy) them yet.
+    #[must_use]
+    pub fn is_copy(&self) -> bool {
+        self.0.is_copy.load(Ordering::Relaxed)
+    }
+
+    /// Treats its files as the original from now on.
+    pub async fn adopt_copy(&self) {
+        if let Some(folder) = self.0.folder.clone().filter(|_| self.0.is_copy.swap(false, Ordering::Relaxed))
+        {
+            let _a_copy_at_the_next_start = netkernel::host::blocking(move || copies::mark(&folder)).await;
+        }
     }
 
     /// Whether it is opening its files. That takes a while if it copies the rows of an old or restored store.
@@ -155,6 +179,15 @@ impl Host {
     #[must_use]
     pub fn has_files(&self) -> bool {
         self.0.has_files()
+    }
+
+    /// Founds the store on a founder that [may miss members](Topology::may_miss_members).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if this node has a store, or still waits for something else after `within`.
+    pub async fn init(&self, within: Duration) -> Result<(), Error> {
+        replica::init(&*self.0.node()?, within).await
     }
 
     /// The shards that have permanently lost their quorum.
@@ -208,7 +241,7 @@ impl Host {
         replica::set_flag(&node, Flag::Grows, grows, within).await
     }
 
-    /// Ends the [read-only](Settings::read_only) state of a restored store. **All that is due then runs.**
+    /// Ends the read-only state of a restored store. **All that is due then runs.**
     ///
     /// # Errors
     ///
@@ -277,10 +310,21 @@ impl Shared {
         settings: &Settings,
         application: &Arc<dyn Application>,
     ) -> Result<Arc<Node>, OpenError> {
-        let folder = self.folder.clone().ok_or(OpenError::NoDataDir)?;
+        let (data_dir, folder) =
+            self.data_dir.clone().zip(self.folder.clone()).ok_or(OpenError::NoDataDir)?;
         let _opening = self.opening.write().await;
         let (me, own_settings) = (self.me.clone(), settings.clone());
-        let opened = netkernel::host::blocking(move || Disk::open(&folder, &me, &own_settings)).await;
+        let expects_files = self.expects_files.load(Ordering::Relaxed);
+        let (is_first, is_copy) = (!self.settings.initialized(), Arc::clone(&self.is_copy));
+        let opened = netkernel::host::blocking(move || {
+            if data_dir.check().is_err() || (expects_files && !disk::has_files(&folder)) {
+                return Err(OpenError::Disk { reason: disk::vanished(&folder) });
+            }
+            let opened = Disk::open(&folder, &me, &own_settings)?;
+            is_copy.fetch_or(is_first && copies::recognise(&folder), Ordering::Relaxed);
+            Ok(opened)
+        });
+        let opened = opened.await;
         let opened = opened.unwrap_or_else(|error| Err(OpenError::Disk { reason: error.to_string() }));
         let (disk, machines) = opened.inspect_err(|error| {
             *locked(&self.phase) = Phase::Failed(match error {
@@ -297,6 +341,7 @@ impl Shared {
             router: Arc::clone(&self.router),
             topology: Arc::clone(&self.topology),
             application: Arc::clone(application),
+            is_copy: Arc::clone(&self.is_copy),
         };
         let node = Node::start(context, settings.clone(), disk, machines).await;
         {
@@ -339,6 +384,7 @@ impl Shared {
             }
             self.discard_if_damaged(checks).await;
             running = Some(reopening.retry(|| self.reopen(&settings, &application)).await);
+            self.expects_files.store(true, Ordering::Relaxed);
             tracing::info!("the durable store is open again");
         }
     }
@@ -379,6 +425,7 @@ impl Shared {
                 );
                 netkernel::host::reached("damaged files are set aside");
                 self.rebuilds.fetch_add(1, Ordering::Relaxed);
+                self.expects_files.store(false, Ordering::Relaxed);
                 return true;
             };
             if logged.replace(obstacle.clone()).as_ref() != Some(&obstacle) {
@@ -392,6 +439,7 @@ impl Shared {
                 Phase::Failed(Problem::Damaged { reason: reason.clone(), obstacle: Some(obstacle) });
             tokio::time::sleep(REBUILD_CHECK).await;
             if !self.has_files() {
+                self.expects_files.store(false, Ordering::Relaxed);
                 return true;
             }
         }

@@ -23,8 +23,14 @@ pub trait Topology: Send + Sync + 'static {
     /// Whether every seed of this node has answered, so that `members` hides no existing store.
     fn has_met_seeds(&self) -> bool;
 
-    /// Whether other machines can reach this node, although it has no seeds by which to find them. Founding a store alone then logs a warning.
+    /// Whether other machines can reach this node, although it has no seeds by which to find them, and expects no number of them.
+    /// It then founds a store only [on command](crate::Host::init).
     fn may_miss_members(&self) -> bool {
+        false
+    }
+
+    /// Whether its seeds have named only this node, as a DNS name does while an orchestrator starts the first of several nodes.
+    fn is_first_to_start(&self) -> bool {
         false
     }
 }
@@ -46,7 +52,6 @@ pub struct Settings {
     /// Whether it has set `copies`. Otherwise a restored store keeps its own.
     pub(crate) has_copies: bool,
     pub(crate) archive: Option<Archive>,
-    pub(crate) is_read_only: bool,
     pub(crate) journal_bytes: u64,
     pub(crate) shard_bytes: u64,
     pub(crate) audit_period: Duration,
@@ -68,7 +73,6 @@ impl Default for Settings {
             is_chosen: false,
             has_copies: false,
             archive: None,
-            is_read_only: false,
             journal_bytes: JOURNAL_BYTES,
             // A replica of this size is rebuilt within minutes.
             shard_bytes: 4 << 30,
@@ -144,7 +148,7 @@ impl Settings {
 
     /// Backs the store up continuously, so that it can be restored to any time. Give every node the same archive.
     ///
-    /// An archive that is slow or away never delays a write.
+    /// An archive that is slow or away never delays a write. A new store is founded only when its archive has answered that it has none.
     #[must_use]
     pub fn archive(mut self, archive: Archive) -> Self {
         self.archive = Some(archive);
@@ -156,14 +160,6 @@ impl Settings {
     #[must_use]
     pub fn without_archive(mut self) -> Self {
         self.archive = None;
-        self
-    }
-
-    /// Restores a store for reading only: it rejects changes, and runs no reminder, message, consumer or workflow. It counts only in
-    /// a restore. The store keeps it, on whichever node it is opened, until an operator [makes it writable](crate::Host::make_writable).
-    #[must_use]
-    pub fn read_only(mut self, is_read_only: bool) -> Self {
-        self.is_read_only = is_read_only;
         self
     }
 
@@ -286,7 +282,7 @@ impl StoreInfo {
 
 /// A safety rule of the store. Each has a simulation test that fails without it. Those of Raft are in the crate `consensus`.
 ///
-/// This crate applies `ConfirmReads`, `FailedEntryEndsServers`, `BarrierEntry`, `ReplicateFirst`, `AskWhenInDoubt`, `FenceOldMembers`, those from
+/// This crate applies `ConfirmReads`, `FailedEntryEndsServers`, `BarrierEntry`, `ReplicateFirst`, `AskWhenInDoubt`, `FenceOldMembers`, `RestoreReadOnly`, those from
 /// `ResendChanges` to `CheckDepth`, and those of the archive. The crate `durable` applies and tests the others, and exports this type under its own name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -357,6 +353,8 @@ pub enum Rule {
     WithdrawOnlyWaiting,
     /// A member whose files are below the oldest version that this release serves counts as cut off.
     FenceOldMembers,
+    /// A restored store is read-only until an operator makes it writable.
+    RestoreReadOnly,
 }
 
 #[cfg(feature = "sim")]

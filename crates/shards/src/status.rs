@@ -69,7 +69,7 @@ pub struct ShardStatus {
     pub depth: u8,
     /// Whether it splits by itself, as the cluster or its data grows.
     pub grows: bool,
-    /// Whether it was [restored for reading only](crate::Settings::read_only).
+    /// Whether it was restored, and has not been [made writable](crate::Host::make_writable).
     pub is_read_only: bool,
     /// Its running split.
     pub split: Option<SplitStatus>,
@@ -149,6 +149,8 @@ pub enum Problem {
     NotFounded {
         /// The reason for the delay.
         reason: String,
+        /// Whether this node may have lost one: it is alone, a seed is silent, or its archive is not known to be empty.
+        may_exist: bool,
     },
     /// This node has no store, and a member that may have one does not answer. This node may have lost its replicas.
     StoreUnknown {

@@ -22,6 +22,7 @@ COPY --from=build /out/app /usr/local/bin/app
 USER 7022:7022
 # With only this variable the node is alone. compose.yaml and kubernetes.yaml make it a member of a cluster.
 ENV CLUSTERLUCK_DATA_DIR=/data/node
+# Give this volume a name when you run the image. Otherwise each new container begins with an empty store.
 VOLUME /data
 EXPOSE 7022 9122
 STOPSIGNAL SIGTERM

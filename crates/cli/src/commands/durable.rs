@@ -66,6 +66,8 @@ enum Action {
 
 #[derive(Debug, Subcommand)]
 enum Online {
+    /// Found a new store on a founder that has no seeds and that other machines can reach; run it only at the first start
+    Init,
     /// Show the stored state of a key, with its collections, reminders and waiting messages
     Get {
         /// The kind of servers
@@ -122,7 +124,7 @@ enum Online {
     Import(Box<Import>),
     /// Give keys the states that they had at an earlier time, from the archive, while the store serves
     PutBack(PutBack),
-    /// Let a store that was restored with --read-only accept changes, and run all that is due
+    /// Let a restored store accept changes, and run all that is due
     Writable(Writable),
     /// Begin a new archive at the node's location, after the old one is lost or given up
     SwitchArchive(SwitchArchive),
@@ -176,6 +178,7 @@ impl Durable {
                 .ask_on_within(None, &control::InspectKey { kind, key }, PATIENCE)
                 .await
                 .and_then(|stored| stored_key(&stored)),
+            Some(Online::Init) => init(&session).await,
             Some(Online::Data(data)) => data.run(&session).await,
             Some(Online::Follow(follow)) => return follow.run(session, options).await,
             Some(Online::Events(events)) => return events.run(session, options).await,
@@ -314,6 +317,11 @@ fn collections(collections: &[CollectionInfo]) -> Table {
         table.whole_row([field.into(), of.into(), count(*len).into(), numbers.into()]);
     }
     table
+}
+
+async fn init(session: &Session) -> Result<Answer> {
+    session.ask_on_within(None, &control::InitStore {}, PATIENCE).await?;
+    Ok(Answer::new(documents::Founded { founded: true }, "founded a new store\n"))
 }
 
 async fn discard(session: &Session, command: control::DiscardFailing) -> Result<Answer> {

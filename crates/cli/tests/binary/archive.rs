@@ -109,8 +109,19 @@ async fn an_operator_undoes_a_bad_deploy_and_restores_the_store_after_the_loss_o
         )
     });
     assert!(place.run(&in_place).await.failure().contains("already has"));
-    let restored = place.run(&[&restore[..], &["--read-only"]].concat()).await.document();
-    assert_eq!(restored["data"]["shards"], 17, "{restored}");
+    let empty = start(&place, &copy, &["--archive", &archive]).await;
+    let names_restore =
+        async || empty.run(&["ping", "--ready"]).await.failure().contains("durable restore --archive");
+    eventually("it names the restore", names_restore).await;
+    assert!(place.run(&restore).await.failure().contains("already has"), "the node is running");
+    empty.signal(Signal::KILL);
+    empty.ended().await;
+    let restored = place.run(&restore).await.document();
+    assert_eq!(
+        (&restored["data"]["shards"], &restored["data"]["read_only"]),
+        (&json!(17), &json!(true)),
+        "{restored}"
+    );
     let node = start(&place, &copy, &[]).await;
     eventually("it serves", async || node.run(&["durable", "keys", "accounts"]).await.success).await;
     assert_eq!([balance(&node, "acme/ada").await, balance(&node, "other").await], [5, 500]);
@@ -119,8 +130,6 @@ async fn an_operator_undoes_a_bad_deploy_and_restores_the_store_after_the_loss_o
     assert!(refusal.contains("for reading only"), "{refusal}");
     let writable = from_runbooks("durable writable", &[]);
     assert_eq!(node.data(&[&writable[..], &["--yes"]].concat()).await, json!({"writable": true}));
-    eventually("it is writable", async || !node.run(&["doctor"]).await.out.contains("for reading only"))
-        .await;
     assert_eq!(deposit(&node, "other", 1).await, 501);
 
     lose_a_segment(Path::new(&archive));

@@ -189,13 +189,34 @@ async fn a_backup_restores_into_a_new_node_and_a_damaged_one_does_not() {
     let whole = std::fs::read(&file).unwrap();
     std::fs::write(&cut, &whole[..whole.len() - 1]).unwrap();
     assert!(restore(&cut).await.failure().contains("it is truncated"));
-    assert_eq!(restore(&file).await.document()["data"], contents);
+    let restored = json!({"keys": 1, "reminders": 0, "messages": 0, "read_only": true});
+    assert_eq!(restore(&file).await.document()["data"], restored);
     assert!(restore(&file).await.failure().contains("already has a durable store"));
 
     let ports = [elsewhere.reserve_port()];
     let _ash = start(&elsewhere, "ash", &ports[0], &ports[0]).await;
     let (_client, new) = numbers(&elsewhere, &ports).await;
     assert_eq!(in_time(read(&new, "answer")).await, Some(42));
+}
+
+#[tokio::test]
+async fn a_founder_without_seeds_that_other_machines_can_reach_waits_for_init() {
+    let place = Place::new();
+    let folder = place.path().join("ash").display().to_string();
+    // No node dials this address.
+    let ash = place
+        .node("ash", &["--durable", "ash", "--data-dir", &folder, "--advertise", "ash.invalid:7022"])
+        .await;
+    let (_, port) = ash.ready["data"]["listens_at"].as_str().unwrap().split_once(':').unwrap();
+    let cookie = place.cookie().display().to_string();
+    let run = async |command: &[&str]| {
+        place.run(&[&["--cookie-file", &cookie, "-p", port], command].concat()).await
+    };
+    assert!(run(&["ping", "--ready"]).await.failure().contains("clusterluck durable init"));
+    let init = from_runbooks("durable init", &[]);
+    assert_eq!(run(&init).await.document()["data"], json!({"founded": true}));
+    eventually("it is ready", async || run(&["ping", "--ready"]).await.success).await;
+    assert!(run(&init).await.failure().contains("nothing was founded"));
 }
 
 #[derive(Serialize, Deserialize, Wire)]

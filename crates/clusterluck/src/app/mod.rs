@@ -145,7 +145,7 @@ impl App {
         self.changes_with(changes, Feed::new())
     }
 
-    /// Like [`changes`](Self::changes), with consumers or settings: `.changes_with(CHANGES, Feed::new().consumer("warehouse", upsert))`.
+    /// Like [`changes`](Self::changes), with consumers or settings: `.changes_with(CHANGES, Feed::new().mirror("warehouse", upsert))`.
     pub fn changes_with<T: 'static>(mut self, changes: Changes<T>, feed: Feed<T>) -> Self {
         let label = changes.field().map_or(("feed", "changes"), |field| ("feed of the field", field));
         self.declarations.add_beside(
@@ -199,9 +199,8 @@ impl App {
 
     /// Names the node that founds the store. It overrides the variable `CLUSTERLUCK_DURABLE`. It must be the same on all nodes.
     ///
-    /// By default a node without seeds founds the store. That suits one node. In a cluster, give every node seeds and name the founder:
-    /// without seeds or [`expect`](Builder::expect), a node cannot tell a lost folder from a first start. It founds a second store, which
-    /// rejects calls once it has met the first.
+    /// By default a node without seeds is the founder. That suits one node. In a cluster, give every node seeds and name the founder.
+    /// Without seeds or [`expect`](Builder::expect), a founder that other machines can reach waits for `clusterluck durable init`.
     pub fn founder(mut self, id: impl Into<String>) -> Self {
         self.founder = Some(id.into());
         self

@@ -37,7 +37,7 @@ fn send(server: &ServerName, messages: impl Iterator<Item = Bytes>) -> Vec<Optio
         let builder = Cluster::builder("here").cookie("0".repeat(64).parse().unwrap()).listen("here:1");
         let builder =
             builder.transport(MemoryNetwork::new().host("here")).lookup(async |name| Ok(vec![name]));
-        let node = builder.ring("ring").data_dir("/data").start().await.unwrap();
+        let node = builder.ring("ring").data_dir("/data").expect(1).start().await.unwrap();
         let _table = node.table::<String>("t").open().await.unwrap();
         let _locks = node.locks(["here"]).await.unwrap();
         let _store = node.open_store(Some("here"), |store| store.shards(1).copies(1)).await.unwrap();

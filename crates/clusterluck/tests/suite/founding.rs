@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use clusterluck::app::{App, Node};
-use clusterluck::durable::{self, Error, Settings};
+use clusterluck::durable::{self, Error, MemoryObjects, Part, Settings};
 use clusterluck::genserver::Executed;
 use clusterluck::netkernel::MemoryNetwork;
 use clusterluck::{Builder, LocksError};
@@ -17,6 +17,7 @@ struct Setup {
     variables: Vec<(&'static str, &'static str)>,
     founder_in_code: Option<&'static str>,
     backup: Option<Vec<u8>>,
+    archive: Option<MemoryObjects>,
 }
 
 fn with(variables: &[(&'static str, &'static str)]) -> Setup {
@@ -45,6 +46,7 @@ async fn boot(setup: Setup) -> sim::Result<Node> {
     let builder = Builder::from_vars(variables.map(|(name, value)| (format!("CLUSTERLUCK_{name}"), value)))?;
     let builder = builder.cookie(cookie(false)).transport(machine.transport());
     let app = setup.founder_in_code.into_iter().fold(App::new(), App::founder);
+    let app = setup.archive.iter().map(MemoryObjects::archive).fold(app, App::archive);
     Ok(app.start(builder.listen(format!("{name}:7000")).data_dir("/data")).await?)
 }
 
@@ -89,6 +91,11 @@ impl Site {
         self.nodes.on(node, set).await.unwrap().map(drop)
     }
 
+    async fn init(&self, node: &str) -> Result<(), String> {
+        let init = self.nodes.on(node, |node| async move { node.store().init().await });
+        init.await.unwrap().map_err(|error| error.to_string())
+    }
+
     /// Empty if it is ready.
     async fn obstacles(&self, node: &str) -> String {
         self.nodes.on(node, |node| async move { node.health().await.obstacles.join("; ") }).await.unwrap()
@@ -111,9 +118,94 @@ impl Site {
 }
 
 #[test]
+fn a_founder_without_seeds_that_has_lost_its_disk_founds_nothing_and_is_rebuilt() {
+    after_a_stop(|site| async move {
+        site.start_wiped(&["n1"], with(&[FOUNDER])).await;
+        site.assert_rejects("n1", "clusterluck durable init").await;
+        site.start(&["n2", "n3"], with(&[SEEDS, FOUNDER])).await;
+        site.assert_serves("n1").await;
+        assert!(site.init("n1").await.unwrap_err().contains("`n1` has a store"));
+    });
+}
+
+#[test]
+fn empty_folders_beside_an_archive_found_nothing_and_name_the_restore() {
+    after_a_stop(|site| async move {
+        let objects = MemoryObjects::default();
+        let beside =
+            |objects: &MemoryObjects| Setup { archive: Some(objects.clone()), ..with(&[SEEDS, FOUNDER]) };
+        site.start(&ALL, beside(&objects)).await;
+        ALL.iter().for_each(|node| site.world.kill(node));
+
+        objects.fail(100);
+        site.start_wiped(&ALL, beside(&objects)).await;
+        site.assert_rejects("n1", "cannot use the archive").await;
+        objects.fail(0);
+        site.world.run_for(10 * SECOND).await;
+        for node in ["n1", "n2"] {
+            site.assert_rejects(node, "clusterluck durable restore --archive memory").await;
+        }
+        assert!(site.init("n1").await.unwrap_err().contains("durable restore"));
+
+        site.start(&ALL, beside(&MemoryObjects::default())).await;
+        site.set("n1", 1).await.unwrap();
+    });
+}
+
+#[test]
+fn a_command_to_found_that_has_failed_permits_nothing_later() {
+    after_a_stop(|site| async move {
+        let objects = MemoryObjects::default();
+        objects.fail(100);
+        site.start_wiped(&["n1"], Setup { archive: Some(objects.clone()), ..with(&[]) }).await;
+        assert!(site.init("n1").await.unwrap_err().contains("cannot use the archive"));
+        objects.fail(0);
+        site.world.run_for(10 * SECOND).await;
+        site.assert_rejects("n1", "clusterluck durable init").await;
+    });
+}
+
+#[test]
+fn the_first_node_behind_a_name_is_ready_so_that_an_orchestrator_starts_the_next() {
+    after_a_stop(|site| async move {
+        site.start_wiped(&["n1"], with(&[("MEET", "n1:7000"), FOUNDER, ("EXPECT", "3")])).await;
+        assert_eq!(site.obstacles("n1").await, "");
+        site.set("n1", 1).await.unwrap_err();
+    });
+}
+
+#[tier::slow]
+#[test]
+fn a_wiped_node_is_not_ready_before_it_is_rebuilt_however_long_the_others_are_silent() {
+    after_a_stop(|site| async move {
+        for (name, setup) in [
+            ("n1", &[SEEDS, FOUNDER][..]),
+            ("n1", &[FOUNDER, ("EXPECT", "3")]),
+            ("n2", &[SEEDS, FOUNDER]),
+            ("n2", &[FOUNDER]),
+        ] {
+            site.start(&ALL, with(&[SEEDS, FOUNDER])).await;
+            site.world.partition([name]);
+            site.start_wiped(&[name], with(setup)).await;
+            assert!(site.obstacles(name).await.contains("is not founded"), "{name} with {setup:?}");
+            site.world.heal();
+            let first_ready = site.nodes.on(name, |node| async move {
+                while !node.health().await.is_ready() {
+                    tokio::time::sleep(SECOND / 100).await;
+                }
+                node.store().status().unwrap().shards
+            });
+            let shards = first_ready.await.unwrap();
+            assert!(!shards.is_empty() && shards.iter().all(|shard| shard.here == Part::Voter), "{shards:?}");
+        }
+    });
+}
+
+#[test]
 fn a_second_store_rejects_calls_once_it_has_met_the_first_which_goes_on() {
     after_a_stop(|site| async move {
         site.start_wiped(&["n1"], with(&[])).await;
+        site.init("n1").await.unwrap();
         site.set("n1", 1).await.unwrap();
         site.start(&["n2", "n3"], with(&[SEEDS, FOUNDER])).await;
         site.assert_rejects("n1", "the store on n1 is the new one").await;
@@ -138,6 +230,7 @@ fn a_second_store_rejects_calls_once_it_has_met_the_first_which_goes_on() {
 fn a_second_store_rejects_calls_even_if_most_members_have_it() {
     after_a_stop(|site| async move {
         site.start_wiped(&["n1"], with(&[FOUNDER])).await;
+        site.init("n1").await.unwrap();
         site.start_wiped(&["n2"], with(&[SEEDS, FOUNDER])).await;
         site.set("n2", 500).await.unwrap();
         site.start(&["n3"], with(&[SEEDS, FOUNDER])).await;

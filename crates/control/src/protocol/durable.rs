@@ -50,6 +50,11 @@ pub struct SplitShard {
     pub depth: u8,
 }
 
+/// Founds the store on a founder without seeds.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct InitStore {}
+
 /// Changes whether the shards split by themselves.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -258,5 +263,5 @@ growing!(
     PendingInfo,
     SetReplicationFactor
 );
-growing!(SplitShard, SetGrowing);
+growing!(SplitShard, SetGrowing, InitStore);
 growing!(DiscardFailing, RetryFailing, EndTurn, BackUpStore, BackupPart, RecoverStore, LostShard);

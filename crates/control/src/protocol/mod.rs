@@ -46,8 +46,8 @@ use self::bench::{Bench, Measurement, Stand};
 use self::calls::{Call, CallKey, Cast, MessageInfo, Messages};
 use self::depart::{Depart, Departed};
 use self::durable::{
-    BackUpStore, BackupPart, DiscardFailing, EndTurn, InspectKey, LostShard, RecoverStore, RetryFailing,
-    SetGrowing, SetReplicationFactor, Shards, SplitShard, StoreInfo, StoredKey,
+    BackUpStore, BackupPart, DiscardFailing, EndTurn, InitStore, InspectKey, LostShard, RecoverStore,
+    RetryFailing, SetGrowing, SetReplicationFactor, Shards, SplitShard, StoreInfo, StoredKey,
 };
 use self::durable_data::{
     DeleteKeys, DeletePrefix, EventPage, FollowLog, KeyPage, ListDurableKeys, LogPage, QueryIndex,
@@ -188,6 +188,7 @@ commands! {
     "durable-replication-factor" SetReplicationFactor => (),
     "durable-split" SplitShard => (),
     "durable-grow" SetGrowing => (),
+    "durable-init" InitStore => (),
     "durable-catalog" ReadCatalog => StoreCatalog,
     "durable-keys" ListDurableKeys => KeyPage,
     "durable-rows" ReadRows => RowPage,

@@ -141,8 +141,11 @@ impl Running {
         let (topology, members) = (Arc::new(Alone), Arc::new(Alone));
         let service = Service::new(Parts { system, groups, topology, members, data_dir });
         kernel.serve(service.dispatch());
-        service.open(settings(1)).await.unwrap();
-        drop(service.caller().ready(WITHIN).await);
+        let is_restored = service.has_files();
+        let store = service.open(settings(1)).await.unwrap();
+        if store.ready(WITHIN).await.is_ok() && is_restored {
+            drop(store.make_writable().await);
+        }
         Self { kernel, service }
     }
 

@@ -1,4 +1,4 @@
-//! A full backup outlasts leaders and splits, and a restore keeps the replication factor and can be read-only.
+//! A full backup outlasts leaders and splits, and a restore keeps the replication factor and is read-only.
 
 use std::sync::{Arc, Mutex};
 
@@ -96,7 +96,7 @@ impl Bell {
 }
 
 #[test]
-fn a_store_that_is_restored_for_reading_runs_nothing_until_it_is_made_writable() {
+fn a_restored_store_runs_nothing_until_it_is_made_writable() {
     let program: Build = Arc::new(|store| Ok(store.serve("bells", Kind::<Bell>::default()).map(drop)?));
     let bell = |store: &Store| store.kind::<Bell>("bells").key("door");
     let (file, first) = (Arc::<Mutex<Vec<u8>>>::default(), Arc::clone(&program));
@@ -110,11 +110,11 @@ fn a_store_that_is_restored_for_reading_runs_nothing_until_it_is_made_writable()
             Ok(())
         }
     });
-    restored(&file, (Arc::clone(&program), shards(2).read_only(true)), move |site| {
-        let program = Arc::clone(&program);
+    let file = Arc::new(file.lock().unwrap().clone());
+    in_a_world(move |world| {
+        let (program, file) = (Arc::clone(&program), Arc::new(Mutex::new(Some(Arc::clone(&file)))));
         async move {
-            // The store keeps it, whatever the program says.
-            site.prepare(program, |_| shards(2));
+            let site = Site::restoring_without(None, &world, 1, (program, shards(2)), file).await?;
             site.restart().await;
             site.world.run_for(60 * SECOND).await;
             let test = site.with(async move |store| {
@@ -128,6 +128,7 @@ fn a_store_that_is_restored_for_reading_runs_nothing_until_it_is_made_writable()
                 assert!(store.status().unwrap().shards.iter().all(|shard| shard.is_read_only));
 
                 store.make_writable().await.unwrap();
+                store.registers::<u64>("numbers").set("one", 1).await.unwrap();
                 tokio::time::sleep(10 * SECOND).await;
                 assert_eq!(bell(&store).rings().await, Ok(1));
             });

@@ -54,8 +54,19 @@ impl Site {
         Self::restoring(world, count, program, Arc::new(Mutex::new(backup))).await
     }
 
-    /// A backup that the test puts there is restored at the next start of the first node.
+    /// A backup that the test puts there is restored at the next start of the first node, and is writable at once.
     pub(super) async fn restoring(
+        world: &World,
+        count: usize,
+        program: (Build, Settings),
+        backup: Arc<Mutex<Option<Arc<Vec<u8>>>>>,
+    ) -> sim::Result<Self> {
+        Self::restoring_without(Some(durable::Rule::RestoreReadOnly), world, count, program, backup).await
+    }
+
+    /// With `None` the restored store is read-only, as in production.
+    pub(super) async fn restoring_without(
+        rule: Option<durable::Rule>,
         world: &World,
         count: usize,
         program: (Build, Settings),
@@ -69,7 +80,13 @@ impl Site {
                 let member = node::start(builder).await?;
                 let id = member.caller().system().node().clone();
                 if let Some(backup) = backup.lock().unwrap().take_if(|_| id.as_str() == "n1") {
-                    durable::restore(&backup[..], "/data".as_ref(), &id, &settings, drop)?;
+                    durable::restore(
+                        &backup[..],
+                        "/data".as_ref(),
+                        &id,
+                        &settings.clone().without(rule),
+                        drop,
+                    )?;
                 }
                 let app = App { store: member.open(settings).await?, member };
                 build(&app)?;

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use control::server::Commands;
 use control::{
     BackUpStore, BackupPart, CallKey, CollectionInfo, DeleteKeys, DeletePrefix, DiscardFailing, EndTurn,
-    Failure, InspectKey, JsonMessage, LostShard, PendingInfo, RecoverStore, RetryFailing, SetGrowing,
-    SetReplicationFactor, ShardInfo, ShardReplica, Shards, SplitShard, StoreInfo, StoredKey,
+    Failure, InitStore, InspectKey, JsonMessage, LostShard, PendingInfo, RecoverStore, RetryFailing,
+    SetGrowing, SetReplicationFactor, ShardInfo, ShardReplica, Shards, SplitShard, StoreInfo, StoredKey,
 };
 use durable::export::Selection;
 use durable::{Collection, DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
@@ -22,6 +22,9 @@ use super::{DurableLayer, locked, problems};
 impl DurableLayer {
     pub(super) fn add_commands(self: &Arc<Self>, commands: &mut Commands) {
         commands.add(self, |layer, _: Shards| async move { layer.shards() });
+        commands.add(self, |layer, _: InitStore| async move {
+            layer.service.store().ok_or_else(not_open)?.init().await.map_err(failed)
+        });
         commands.add(self, Self::inspect);
         commands.add(self, Self::discard);
         commands.add(self, Self::delete);

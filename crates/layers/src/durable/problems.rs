@@ -94,8 +94,11 @@ fn of_files(problem: &Problem) -> Option<Described> {
 
 fn of_cluster(problem: &Problem) -> Option<Described> {
     Some(match problem {
+        Problem::NotFounded { reason, may_exist: true } => {
+            ("not-founded", Severity::NotReady, format!("is not founded: {reason}"), MAY_EXIST)
+        }
         // Not `NotReady`: the founder or its seeds may be started after this node is ready.
-        Problem::NotFounded { reason } => {
+        Problem::NotFounded { reason, may_exist: false } => {
             ("not-founded", Severity::Fault, format!("is not founded: {reason}"), NOT_FOUNDED)
         }
         Problem::StoreUnknown { node } => (
@@ -168,6 +171,10 @@ fn of_data(problem: &Problem, shards: &[ShardStatus]) -> Option<Described> {
             );
             return Some(("reminder-overdue", Severity::Warning, problem, OVERDUE));
         }
+        Problem::CleanUpBehind { shard, rows, behind } => {
+            let problem = format!("has been deleting {rows} in shard {shard} for {} s", behind.as_secs());
+            return Some(("clean-up-behind", Severity::Warning, problem, CLEAN_UP));
+        }
         Problem::Unreadable { key, reason } => {
             ("unreadable-state", format!("cannot read the data of {key:?}: {reason:?}"), UNREADABLE)
         }
@@ -234,17 +241,19 @@ const RESTORED: &str =
     "stop the node, delete its folder `durable`, and start it: the other replicas rebuild it";
 const NOT_FOUNDED: &str =
     "start the founder and the other members, or correct that setting; the node keeps retrying";
+const MAY_EXIST: &str = "if other nodes have the store, start them, and give this node their addresses to `meet`; it keeps retrying";
 const STORE_UNKNOWN: &str =
     "start that member with the store open, or remove it if it is gone; resolve `two-stores` first";
 const NO_FOUNDER: &str = "start the missing members, or correct that setting and restart the nodes; all must name the same member as the founder";
 const MISSING_KIND: &str = "spawn the same kinds on every node that opens the store";
 const FAILING: &str = "fix its handler and run `clusterluck durable retry <kind> <key>`, or drop it with `durable discard`; other keys are not affected";
 const OVERDUE: &str = "look for a slow turn or a lock on this key, or a backlog of its kind; if there is none, restart this node: the next leader runs all that is due";
+const CLEAN_UP: &str = "it ends by itself, and writers wait meanwhile if they would outpace it; if it recurs without a large deletion, check the disk, or add nodes and split the shard";
 const STUCK: &str = "end it with `clusterluck durable end-turn <kind> <key>`, and give the kind a `turn_timeout`; other keys are not affected";
 const FULL_INBOX: &str = "`clusterluck durable get <kind> <key>` shows whether its first message fails; otherwise its handler is too slow";
 const UNREADABLE: &str = "the data is unchanged, and `clusterluck durable get <kind> <key>` shows it: deploy a build whose types can read it; other keys are not affected";
 const INDEX_FAILING: &str = "deploy a build that can read and index this state, which `clusterluck durable get <kind> <key>` shows; until then queries of the index fail";
-const CONSUMER_STALLED: &str = "fix the consumer, and it continues at its position; to drop one event, run `clusterluck durable skip-event <stream> <consumer> <event>`; if it is retired, run `clusterluck durable remove-consumer <stream> <consumer> --yes`";
+const CONSUMER_STALLED: &str = "fix the consumer, and it continues at its position; after a gap in a feed, empty its copy and run `clusterluck durable rescan <feed> <consumer>`; to drop one event, run `clusterluck durable skip-event <stream> <consumer> <event>`; if it is retired, run `clusterluck durable remove-consumer <stream> <consumer> --yes`";
 const STREAM_FULL: &str = "`clusterluck durable streams` shows which consumer lags: fix it or remove it, or raise the stream's `limit`";
 const HOME_DOWN: &str = "start the missing replicas of that shard, and the key frees itself; if they are permanently lost, see `clusterluck durable recover`";
 const SLOW_TRANSACTION: &str = "it waits for another key or a slow handler, at most until its timeout: see `stuck-handler` and other locked keys, and check connectivity to that shard's leader";

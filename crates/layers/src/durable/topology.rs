@@ -17,14 +17,15 @@ pub(super) struct Ring {
     gossip: Gossip,
     kernel: Kernel,
     search: watch::Receiver<Progress>,
+    expected_members: Option<usize>,
     /// The last answer for each number of shards, and the ring that it is for.
     preferences: Mutex<BTreeMap<u16, (Fingerprint, Preferences)>>,
 }
 
 impl Ring {
     pub(super) fn new(base: &Base) -> Self {
-        let Base { gossip, kernel, search, .. } = base.clone();
-        Self { gossip, kernel, search, preferences: Mutex::default() }
+        let Base { gossip, kernel, search, expected_members, .. } = base.clone();
+        Self { gossip, kernel, search, expected_members, preferences: Mutex::default() }
     }
 }
 
@@ -49,7 +50,12 @@ impl Topology for Ring {
         let address = self.kernel.local().address;
         let is_loopback = address.host() == "localhost"
             || address.host().parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        !is_loopback && !self.search.borrow().has_seeds()
+        !is_loopback && !self.search.borrow().has_seeds() && self.expected_members.is_none()
+    }
+
+    fn is_first_to_start(&self) -> bool {
+        let search = self.search.borrow();
+        search.may_be_alone && search.expected_members > 1
     }
 }
 

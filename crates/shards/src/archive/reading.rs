@@ -55,8 +55,8 @@ pub struct PastRows {
 impl History {
     /// Founds a new store as this one was at a time, or at the latest point, in the data directory of a node that is not running.
     ///
-    /// Start that node, and the others without a store. Of the settings it takes a replication factor that was chosen, and
-    /// [`read_only`](Settings::read_only).
+    /// Start that node, and the others without a store. The store is read-only until it is [made writable](crate::Host::make_writable).
+    /// Of the settings it takes a replication factor that was chosen.
     ///
     /// # Errors
     ///

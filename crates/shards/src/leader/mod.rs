@@ -103,9 +103,11 @@ pub struct Leadership {
     pub route: Route,
     /// Whether it splits by itself, or ever did. Such a store may have few shards.
     pub was_growing: bool,
-    /// Whether the store was [restored for reading only](crate::Settings::read_only). The application must see to that. A change ends
+    /// Whether the store was restored, and is not [writable](crate::Host::make_writable) yet. The application must see to that. A change ends
     /// the leadership.
     pub is_read_only: bool,
+    /// Whether this node's files are a [copy](crate::Host::is_copy). The shard may then have lost writes that others have seen.
+    pub is_copy: bool,
     /// Rises when the shard is recovered by force, which may lose its last writes.
     pub generation: u64,
     /// The health of this node's files.

@@ -290,7 +290,19 @@ fn a_second_store_leaves_the_archive_of_the_first_alone() {
             let objects = objects.clone();
             async move {
                 let before = objects.with(|objects| objects.clone());
-                let site = Site::start(&world, Settings::default().archive(objects.archive())).await?;
+                // No store is founded beside the archive of another, so it gets that setting at a restart.
+                let archive = objects.archive();
+                let program = move |node| {
+                    let archive = storage::exists("/data/durable".as_ref()).then(|| archive.clone());
+                    member(node, archive.into_iter().fold(Settings::default().shards(1), Settings::archive))
+                };
+                let site = Site::new(&world, world.start(3, program).await?);
+                site.read("n1", A).await?;
+                for node in site.names() {
+                    world.kill(&node);
+                    world.restart(&node);
+                }
+                world.run_for(5 * SECOND).await;
                 site.put("n1", A, 1, "works").await?;
                 world.run_for(20 * SECOND).await;
                 let problems = format!("{:?}", site.status("n1").await.problems);

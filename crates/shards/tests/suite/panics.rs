@@ -43,8 +43,9 @@ impl Objects for BuggyClient {
         self.objects().get(name)
     }
 
+    /// The founder needs this answer.
     fn list_top(&self) -> BoxFuture<'_, io::Result<Vec<String>>> {
-        self.objects().list_top()
+        self.objects.list_top()
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {

@@ -73,7 +73,7 @@ fn a_new_member_without_a_store_names_the_old_ones_and_calls_none_gone() {
         world.lose_disk("n3");
         mixed.restart("n3", THIS).await;
         let problems = mixed.site.status("n3").await.problems;
-        let [Problem::OldMembers { .. }, Problem::NotFounded { reason }] = &problems[..] else {
+        let [Problem::OldMembers { .. }, Problem::NotFounded { reason, .. }] = &problems[..] else {
             panic!("{problems:?}")
         };
         assert!(reason.starts_with("`n1` has an older version of the store"), "{reason}");

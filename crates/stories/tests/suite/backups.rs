@@ -42,7 +42,9 @@ fn backups_under_load_restore_into_another_size_with_each_payment_once() {
                             &file[..],
                             "/data".as_ref(),
                             &"n1".parse()?,
-                            &Settings::default().shards(shards),
+                            &Settings::default()
+                                .shards(shards)
+                                .without(clusterluck::durable::Rule::RestoreReadOnly),
                             drop,
                         )?;
                         assert_eq!(contents.keys, 8);

@@ -14,7 +14,7 @@ use super::site::*;
 /// A test wrote it at commit 89d652bb, whose gates and rows were those of release 0.1.6, in a store that was held at version 4.
 pub(super) fn restore_frozen() {
     let backup = include_bytes!("../golden/4-refused-input.backup");
-    let settings = Settings::default().shards(2);
+    let settings = Settings::default().shards(2).without(durable::Rule::RestoreReadOnly);
     durable::restore(&backup[..], Path::new("/data"), &"n1".parse().unwrap(), &settings, drop).unwrap();
 }
 

@@ -137,18 +137,18 @@ async fn slow_charge(wf: Workflow, Outside { ran, .. }: Outside, _: u64) -> Outc
 }
 
 #[test]
-fn a_store_that_is_restored_for_reading_shows_a_run_and_executes_no_step() {
+fn a_restored_store_shows_a_run_and_executes_no_step() {
     in_a_world(|world| async move {
         let ran = Ran::default();
         let (program, backup) =
             (declared(&ran, slow_charge, defaults), Arc::new(std::sync::Mutex::new(None)));
-        let site = Site::restoring(&world, 1, (Arc::clone(&program), shards(2)), Arc::clone(&backup)).await?;
+        let site =
+            Site::restoring_without(None, &world, 1, (program, shards(2)), Arc::clone(&backup)).await?;
         site.begin("order", 0).await;
         world.run_for(SECOND).await;
         let (file, _) = site.backup().await;
 
         *backup.lock().unwrap() = Some(Arc::new(file));
-        site.prepare(program, |settings| settings.read_only(true));
         world.crash("n1");
         world.lose_disk("n1");
         world.restart("n1");

@@ -8,6 +8,7 @@ use clap::Args;
 use clusterluck::durable::{Archive, Period, Settings, Transfer};
 use clusterluck::netkernel::NodeId;
 
+use super::backup::READ_ONLY;
 use super::documents::{self, Archived};
 use crate::clock::shown_time;
 use crate::output::{self, Answer, Format};
@@ -82,7 +83,7 @@ pub(super) async fn restore(
         .await?;
     let document = documents::Restored::new(&restored);
     let text = format!(
-        "restored {} as of {}, with replication factor {}\nstart `{node}` with this data directory and the other nodes without a store, all with a new archive\n",
+        "restored {} as of {}, with replication factor {}\nstart `{node}` with this data directory and the other nodes without a store, all with a new archive\n{READ_ONLY}\n",
         counted(restored.keys, "key"),
         document.time,
         restored.copies

@@ -15,7 +15,7 @@ use super::documents::Contents;
 use super::{PATIENCE, archive};
 use crate::client::Session;
 use crate::clock::typed_ms;
-use crate::output::{self, Answer, Format, Progress};
+use crate::output::{Answer, Format, Progress};
 use crate::output_file::OutputFile;
 use crate::render::text::{count, counted};
 use crate::values::{Location, Trimmed};
@@ -43,9 +43,6 @@ pub(super) struct Restore {
     /// The replication factor: 1, 3 or 5 [default: that of the old store]
     #[arg(long)]
     copies: Option<u8>,
-    /// Reject changes, and run no reminder, message, consumer or workflow, until `durable writable`
-    #[arg(long)]
-    read_only: bool,
 }
 
 pub(super) async fn back_up(session: &Session, path: &Path, format: Format) -> Result<Answer> {
@@ -64,7 +61,11 @@ async fn write_backup(session: &Session, mut file: OutputFile, format: Format) -
         if cursor.is_none() {
             host::blocking(move || file.finish()).await??;
             let control::BackupPart { keys, reminders, messages, rows, events, .. } = part;
-            return Ok(contents("backed up", Contents { keys, reminders, messages, rows, events }, ""));
+            return Ok(contents(
+                "backed up",
+                Contents { keys, reminders, messages, rows, events, read_only: false },
+                "",
+            ));
         }
         if part.keys_total >= PROGRESS_FROM && part.keys * 10 / part.keys_total > tenths {
             tenths = part.keys * 10 / part.keys_total;
@@ -75,13 +76,8 @@ async fn write_backup(session: &Session, mut file: OutputFile, format: Format) -
 
 impl Restore {
     pub(super) async fn run(self, format: Format) -> Result<Answer> {
-        let settings = Settings::default().shards(self.shards).read_only(self.read_only);
+        let settings = Settings::default().shards(self.shards);
         let settings = self.copies.into_iter().fold(settings, Settings::copies);
-        if self.read_only && format == Format::Text {
-            output::note(
-                "the store will reject changes and run nothing that is due, until `clusterluck durable writable`",
-            );
-        }
         let Some(archive) = &self.archive else {
             return tokio::task::spawn_blocking(move || self.read_file(&settings, format)).await?;
         };
@@ -103,16 +99,16 @@ impl Restore {
         let durable::Contents { keys, reminders, messages, rows, events, copies, .. } =
             restored.context("nothing was restored")?;
         let next = format!(
-            " with replication factor {}; start `{}` with this data directory, and the other nodes without a store",
+            " with replication factor {}; start `{}` with this data directory, and the other nodes without a store\n{READ_ONLY}",
             self.copies.or(copies).unwrap_or(COPIES),
             self.node
         );
-        Ok(contents("restored", Contents { keys, reminders, messages, rows, events }, &next))
+        Ok(contents("restored", Contents { keys, reminders, messages, rows, events, read_only: true }, &next))
     }
 }
 
 fn contents(done: &str, contents: Contents, next: &str) -> Answer {
-    let Contents { keys, reminders, messages, rows, events } = contents;
+    let Contents { keys, reminders, messages, rows, events, .. } = contents;
     let optional = [(rows, "row"), (events, "event")].into_iter().filter(|(number, _)| *number > 0);
     let optional: String = optional.map(|(number, noun)| counted(number, noun) + ", ").collect();
     let [of_keys, of_reminders, of_messages] =
@@ -120,6 +116,9 @@ fn contents(done: &str, contents: Contents, next: &str) -> Answer {
     Answer::new(contents, format!("{done} {of_keys}, {optional}{of_reminders} and {of_messages}{next}\n"))
 }
 
+/// The last line of a restore.
+pub(super) const READ_ONLY: &str =
+    "the store is read-only, and runs nothing, until `clusterluck durable writable`";
 /// Fewer keys finish too quickly to need a progress line.
 const PROGRESS_FROM: u64 = 50_000;
 /// For a backup of release 0.1.3 or an earlier one, which has no replication factor.

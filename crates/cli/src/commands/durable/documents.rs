@@ -206,6 +206,9 @@ document! {
         /// Events of streams. Absent if there are none.
         #[serde(skip_serializing_if = "is_zero")]
         events: u64,
+        /// true: the restored store rejects changes until `durable writable`. Absent for a backup.
+        #[serde(skip_serializing_if = "is_zero")]
+        read_only: bool,
     }
 
     /// durable archive
@@ -234,6 +237,8 @@ document! {
         shards: usize,
         /// The replication factor.
         copies: u8,
+        /// true: the store rejects changes until `durable writable`.
+        read_only: bool = true,
     }
 
     /// durable get --at
@@ -279,6 +284,9 @@ document! {
         #[serde(skip_serializing_if = "Option::is_none")]
         then: Option<Json> = difference.then.clone().map(Json),
     }
+
+    /// durable init
+    struct Founded { founded: bool as [true] }
 
     /// durable writable
     struct Writable { writable: bool as [true] }

@@ -169,6 +169,7 @@ fn node_in_memory() -> Builder {
         .transport(MemoryNetwork::new().host(NODE))
         .listen(format!("{NODE}:0"))
         .data_dir(folder)
+        .expect(1)
 }
 
 const NODE: &str = "test";

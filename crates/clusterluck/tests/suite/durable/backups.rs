@@ -64,6 +64,7 @@ fn a_damaged_backup_creates_no_store_and_a_sound_one_keeps_reminders_and_idempot
         };
         async move {
             let site = Site::of(&world, world.start(1, service).await?).await?;
+            site.on("n1", |app| async move { app.store.make_writable().await }).await??;
             assert_eq!(
                 site.on(
                     "n1",

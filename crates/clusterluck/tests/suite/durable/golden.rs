@@ -60,7 +60,8 @@ fn a_folder_of_0_1_2_opens_whole() {
 #[test]
 fn a_backup_of_0_1_2_restores_whole() {
     let restore = || {
-        let (node, settings) = ("n1".parse().unwrap(), Settings::default().shards(2));
+        let (node, settings) =
+            ("n1".parse().unwrap(), Settings::default().shards(2).without(durable::Rule::RestoreReadOnly));
         let contents = durable::restore(BACKUP, Path::new("/data"), &node, &settings, drop).unwrap();
         assert_eq!((contents.keys, contents.reminders, contents.messages), (23, 4, 3));
     };

@@ -108,7 +108,10 @@ fn a_clients_watch_scan_and_calls_survive_a_restore_with_other_shards() {
         let restored = Arc::clone(&file);
         let service = move |builder: Builder| {
             if let Some(file) = restored.lock().unwrap().take() {
-                let (folder, settings) = (Path::new("/data/durable"), Settings::default().shards(8));
+                let (folder, settings) = (
+                    Path::new("/data/durable"),
+                    Settings::default().shards(8).without(durable::Rule::RestoreReadOnly),
+                );
                 storage::list(folder)
                     .unwrap()
                     .iter()

@@ -79,7 +79,7 @@ pub(super) fn restore_backup(golden: &Path, shards: u16) -> sim::Result {
         &backup[..],
         Path::new("/data"),
         &"n1".parse()?,
-        &Settings::default().shards(shards),
+        &Settings::default().shards(shards).without(durable::Rule::RestoreReadOnly),
         drop,
     )?;
     Ok(())
@@ -98,7 +98,14 @@ pub(super) fn archive(golden: &Path) -> sim::Result<MemoryObjects> {
 pub(super) async fn restore_archive(golden: &Path, time: Option<SystemTime>) -> sim::Result {
     let history = archive(golden)?.archive().history().await?;
     let node = "n1".parse()?;
-    history.restore(time, (Path::new("/data"), &node), &Settings::default(), drop).await?;
+    history
+        .restore(
+            time,
+            (Path::new("/data"), &node),
+            &Settings::default().without(durable::Rule::RestoreReadOnly),
+            drop,
+        )
+        .await?;
     Ok(())
 }
 
