@@ -15,6 +15,7 @@ pub struct Observed {
     /// Whether the archive could restore any point, at successive moments.
     pub had_point: Vec<bool>,
     pub put_back: Vec<PutBack>,
+    pub empty_starts: Vec<EmptyStart>,
 }
 
 #[derive(Debug)]
@@ -54,6 +55,15 @@ pub struct PutBack {
     pub differences: usize,
 }
 
+/// A node that has started with an empty folder, beside the archive of its store.
+#[derive(Debug)]
+pub struct EmptyStart {
+    pub has_served: bool,
+    pub has_store: bool,
+    /// Whether it reports that it is not ready, and names the restore.
+    pub names_restore: bool,
+}
+
 impl Observed {
     /// The error is the promise that is broken.
     pub fn check(&self) -> Result<(), &'static str> {
@@ -71,6 +81,10 @@ impl Observed {
         for PutBack { past_rows, round, rows, differences } in &self.put_back {
             let is_whole = *rows == vec![*round; *past_rows] && *round == *past_rows as u64;
             require(is_whole && *differences == 0, "a key that is put back is as it was")?;
+        }
+        for EmptyStart { has_served, has_store, names_restore } in &self.empty_starts {
+            require(!has_served && !has_store, "an empty folder beside its archive serves no store")?;
+            require(*names_restore, "an empty folder beside its archive names the restore")?;
         }
         Ok(())
     }

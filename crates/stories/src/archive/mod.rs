@@ -1,7 +1,8 @@
 //! Continuous backup under a nemesis, with an archive that is slow, fails, and is merged and pruned. Stores are restored from what the archive
-//! had at some moments, to random points, and are run. The seeds with true clocks end with a forced recovery.
+//! had at some moments, to random points, and are run. Some of those nodes first start with an empty folder. The seeds with true clocks end with a forced recovery.
 
 pub mod check;
+mod empty_folder;
 mod load;
 mod recovery;
 mod service;
@@ -24,6 +25,7 @@ pub const STORY: Story = Story {
     branches: &[
         COMPARED,
         RESTORED,
+        empty_folder::REFUSED,
         PUT_BACK,
         "an image is archived",
         "an object of the archive is pruned",
@@ -132,9 +134,10 @@ async fn open_restored(
     (objects, point): (MemoryObjects, Point),
     load: Load,
 ) -> sim::Result<Opened> {
-    let config =
-        Config::builder(machine.name().parse()?, Insecure).listen(Address::new(machine.name(), 7000)?);
-    let kernel = Kernel::bind(config.transport(machine.transport()).build()?).await?;
+    if load.world.random().one_in(2) {
+        Box::pin(empty_folder::start(bind(&machine, 7001).await?, &objects, &load)).await?;
+    }
+    let kernel = bind(&machine, 7000).await?;
     let (me, history) = (kernel.local(), objects.archive().history().await?);
     let time = match point {
         Point::Any => Some(any_time(&load.world, &history.periods())),
@@ -152,7 +155,14 @@ async fn open_restored(
     service::declare_on(&member, &load)?;
     let store = member.open(Settings::default()).await?;
     store.ready(30 * SECOND).await?;
+    store.make_writable().await?;
     Ok(Opened { member, store, time: restored.time })
+}
+
+async fn bind(machine: &Machine, port: u16) -> sim::Result<Kernel> {
+    let config =
+        Config::builder(machine.name().parse()?, Insecure).listen(Address::new(machine.name(), port)?);
+    Ok(Kernel::bind(config.transport(machine.transport()).build()?).await?)
 }
 
 fn any_time(world: &World, periods: &[Period]) -> SystemTime {

@@ -56,7 +56,7 @@ impl Book {
         self.ids.push(id);
     }
 
-    async fn ids(&self) -> Vec<u64> {
+    pub(super) async fn ids(&self) -> Vec<u64> {
         self.ids.range(..).take(usize::MAX).await.into_iter().map(|(_, id)| id).collect()
     }
 }

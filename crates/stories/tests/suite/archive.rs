@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use stories::archive::check::{Observed, PutBack, Restored, State, Transfer};
+use stories::archive::check::{EmptyStart, Observed, PutBack, Restored, State, Transfer};
 
 fn at(seconds: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
@@ -26,6 +26,7 @@ fn correct() -> Observed {
         step_keys: [("run/charge".into(), ["a".into()].into())].into(),
         had_point: vec![false, true, true],
         put_back: vec![PutBack { past_rows: 2, round: 2, rows: vec![2, 2], differences: 0 }],
+        empty_starts: vec![EmptyStart { has_served: false, has_store: false, names_restore: true }],
     }
 }
 
@@ -53,6 +54,11 @@ const CASES: &[Case] = &[
     ("pruning keeps a point that can be restored", |seen| seen.had_point.push(false)),
     ("a key that is put back is as it was", |seen| seen.put_back[0].rows[1] = 3),
     ("a key that is put back is as it was", |seen| seen.put_back[0].differences = 1),
+    ("an empty folder beside its archive serves no store", |seen| seen.empty_starts[0].has_served = true),
+    ("an empty folder beside its archive serves no store", |seen| seen.empty_starts[0].has_store = true),
+    ("an empty folder beside its archive names the restore", |seen| {
+        seen.empty_starts[0].names_restore = false
+    }),
 ];
 
 #[test]
