@@ -35,6 +35,7 @@
 
 mod archive;
 mod clock;
+mod copies;
 mod disk;
 mod error;
 mod fence;

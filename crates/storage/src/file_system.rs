@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fmt::Debug;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The size of a volume, from [`free_space`](crate::free_space).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,14 @@ impl Permissions {
 
 /// A change of a directory is durable only after [`sync_dir`](Self::sync_dir) of that directory.
 pub(crate) trait FileSystem {
+    /// Only the real disk has a working directory.
+    fn absolute(&self, path: &Path) -> PathBuf {
+        path.to_owned()
+    }
+
     fn kind(&self, path: &Path) -> io::Result<Kind>;
+
+    fn used_bytes(&self, path: &Path) -> io::Result<u64>;
 
     fn open(&self, path: &Path, mode: Open) -> io::Result<Box<dyn File>>;
 
@@ -52,6 +59,11 @@ pub(crate) trait FileSystem {
 
     /// Opens a directory to the users who share `model`, if this disk has users.
     fn share_dir(&self, _path: &Path, _model: &Path) {}
+
+    /// A number that a file keeps for life and that no copy of it has, if this disk has one.
+    fn identity(&self, _path: &Path) -> Option<u128> {
+        None
+    }
 
     /// Whether all users keep their own files in this directory, as in `/tmp`.
     fn is_sticky(&self, _path: &Path) -> bool {
@@ -83,6 +95,11 @@ pub(crate) trait File: Send + Sync + Debug {
 
     /// Like [`set_len`](Self::set_len), but the added range takes no space until it is written.
     fn set_len_sparsely(&self, len: u64) -> io::Result<()>;
+
+    /// Frees the blocks behind the end of the file, if this disk sets any aside there.
+    fn trim(&self) -> io::Result<()> {
+        Ok(())
+    }
 
     fn sync(&self) -> io::Result<()>;
 

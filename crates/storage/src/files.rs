@@ -13,6 +13,14 @@ pub fn exists(path: &Path) -> bool {
     current().kind(path).is_ok()
 }
 
+/// A number that a file keeps through renames and restarts, and that no copy of it has. A snapshot of its volume has the same.
+///
+/// `None` if the file is missing, or if the disk has no such numbers, as a simulated one does not.
+#[must_use]
+pub fn identity(path: &Path) -> Option<u128> {
+    current().identity(path)
+}
+
 /// Reads a whole file.
 ///
 /// # Errors
@@ -116,7 +124,7 @@ pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
 ///
 /// # Errors
 ///
-/// [`FileError`]. Its source has the kind `StorageFull` if the space is not available; none of it is taken then.
+/// [`FileError`]. If there is [no room](crate::is_no_room), none of the space is taken.
 pub fn allocate(path: &Path, len: u64) -> Result<(), FileError> {
     current().open(path, Open::Create).and_then(|file| file.set_len(len)).map_err(failed("allocate", path))
 }

@@ -1,6 +1,6 @@
 //! The rows of a shard. A shard is one ordered map of bytes, and an entry of its log is a list of [`Write`]s.
 //!
-//! The shard owns these rows. The application owns all others, whose keys begin with another capital letter.
+//! The shard owns these rows. The application owns all others, whose keys begin with another letter.
 //!
 //! | key | value |
 //! |---|---|

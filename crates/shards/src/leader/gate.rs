@@ -40,6 +40,8 @@ pub struct Gate<R> {
     batches: VecDeque<Batch<R>>,
     /// The application changes its totals here, and they commit with the next writes that it submits.
     pub counters: Counters,
+    /// As they were at the last submission.
+    submitted_counters: Counters,
     numbers: Arc<AtomicU64>,
     /// The shard time when this leader began, and that moment.
     began: (u64, Instant),
@@ -105,6 +107,7 @@ impl<R: Release> Gate<R> {
             health,
             batches: VecDeque::new(),
             counters,
+            submitted_counters: counters,
             numbers: Arc::new(AtomicU64::new(next_number)),
             began: (time_ms, Instant::now()),
             submitted: Arc::default(),
@@ -194,8 +197,19 @@ impl<R: Release> Gate<R> {
         self.push(writes, releases, false);
     }
 
+    /// Queues writes that commit before the next submission, in as many entries as they need. They may commit without it, so
+    /// the [counters](Self::counters) that the application has changed for it stay out of them.
+    pub fn submit_ahead(&mut self, writes: impl IntoIterator<Item = Write>) {
+        let counters = std::mem::replace(&mut self.counters, self.submitted_counters);
+        for write in writes {
+            self.submit_lazily(vec![write], []);
+        }
+        self.counters = counters;
+    }
+
     fn push(&mut self, writes: Vec<Write>, releases: impl IntoIterator<Item = R>, is_urgent: bool) {
         let (bytes, counters) = (rows::size(&writes), self.counters);
+        self.submitted_counters = counters;
         let has_room = |batch: &Batch<R>| !batch.is_in_flight && batch.bytes + bytes <= BATCH_BYTES.get();
         if !self.batches.back().is_some_and(has_room) {
             self.batches.push_back(Batch {

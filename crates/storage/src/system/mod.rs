@@ -35,12 +35,21 @@ fn observed(sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
 pub(crate) struct System;
 
 impl FileSystem for System {
+    fn absolute(&self, path: &Path) -> PathBuf {
+        // The empty path is the working directory.
+        std::path::absolute(Path::new(".").join(path)).unwrap_or_else(|_| path.to_owned())
+    }
+
     fn kind(&self, path: &Path) -> io::Result<Kind> {
         Ok(match fs::metadata(path)? {
             metadata if metadata.is_file() => Kind::File,
             metadata if metadata.is_dir() => Kind::Directory,
             _ => Kind::Other,
         })
+    }
+
+    fn used_bytes(&self, path: &Path) -> io::Result<u64> {
+        Ok(platform::used_bytes(&fs::metadata(path)?))
     }
 
     fn open(&self, path: &Path, mode: Open) -> io::Result<Box<dyn File>> {
@@ -72,6 +81,17 @@ impl FileSystem for System {
 
     fn share_dir(&self, path: &Path, model: &Path) {
         platform::share_dir(path, model);
+    }
+
+    fn identity(&self, path: &Path) -> Option<u128> {
+        let metadata = fs::metadata(path).ok()?;
+        // Inodes are used again, and some file systems number them anew at each mount. But Apple's copies keep the time of birth.
+        let birth = metadata.created().ok().filter(|_| !cfg!(target_vendor = "apple"));
+        let since_1970 = birth.and_then(|birth| birth.duration_since(std::time::UNIX_EPOCH).ok());
+        since_1970
+            .map(|time| time.as_nanos())
+            .filter(|time| *time > 0)
+            .or_else(|| platform::inode(&metadata).map(u128::from))
     }
 
     fn is_sticky(&self, path: &Path) -> bool {
@@ -125,6 +145,11 @@ impl File for SystemFile {
 
     fn set_len_sparsely(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)
+    }
+
+    /// XFS allocates as much again as a growing file has, and keeps that for minutes if the file was opened more than once.
+    fn trim(&self) -> io::Result<()> {
+        self.file.set_len(self.len()?)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -28,6 +28,10 @@ pub(super) fn permissions(_metadata: &Metadata) -> Permissions {
     Permissions::PRIVATE
 }
 
+pub(super) fn inode(_metadata: &Metadata) -> Option<u64> {
+    None
+}
+
 pub(super) fn used_bytes(metadata: &Metadata) -> u64 {
     metadata.len()
 }

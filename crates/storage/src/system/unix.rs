@@ -65,6 +65,11 @@ pub(super) fn permissions(metadata: &Metadata) -> Permissions {
     Permissions { owner: metadata.uid(), mode: metadata.mode() & 0o7777 }
 }
 
+#[expect(clippy::unnecessary_wraps, reason = "other platforms have none")]
+pub(super) fn inode(metadata: &Metadata) -> Option<u64> {
+    Some(metadata.ino())
+}
+
 pub(super) fn used_bytes(metadata: &Metadata) -> u64 {
     metadata.blocks().saturating_mul(512)
 }
