@@ -53,6 +53,7 @@ pub mod import;
 mod indexes;
 mod kind;
 mod leader;
+mod log_limit;
 mod member;
 mod messages;
 pub mod names;

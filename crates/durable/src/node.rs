@@ -20,6 +20,7 @@ use crate::format::rows::changes::Subject;
 use crate::format::rows::collections::Header;
 use crate::format::value_type::ValueType;
 use crate::kind::{AnyKind, Kind};
+use crate::log_limit::LogLimit;
 use crate::status::{Collection, Counts, StoredState};
 use crate::streams::Declared;
 use crate::sync::locked;
@@ -30,6 +31,7 @@ pub(crate) struct Node {
     pub(crate) tasks: Tasks,
     pub(crate) turns: AtomicU64,
     pub(crate) failed_turns: AtomicU64,
+    pub(crate) log_limit: LogLimit,
     dropped_publications: AtomicU64,
     /// Held while an item runs that is suspected of ending the process.
     pub(crate) suspects: Mutex<()>,
@@ -56,6 +58,7 @@ impl Node {
             client,
             turns: 0.into(),
             failed_turns: 0.into(),
+            log_limit: LogLimit::default(),
             dropped_publications: 0.into(),
             suspects: Mutex::default(),
             kinds: watch::Sender::new(Kinds::new()),

@@ -18,12 +18,14 @@ use values::stored;
 
 use super::elements;
 use super::gaps::Gaps;
+use super::pending::Pending;
 use crate::error::Error;
 use crate::format::encoding::{self, ordered};
 use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Page};
 use crate::leader::{Cached, Leader};
 use crate::sync::locked;
+use crate::turns::budget;
 use crate::turns::running::Activity;
 
 /// A collection of any type. The server's task holds a clone, to take the changes when a turn ends.
@@ -34,8 +36,7 @@ pub(super) struct Core {
     pub(super) header: Header,
     /// The header that is stored with its rows. `None` if it has no stored rows.
     pub(super) stored: Option<Header>,
-    /// By ordered key. `None` deletes a stored row.
-    pub(super) changes: BTreeMap<Bytes, Option<Bytes>>,
+    pub(super) changes: Pending,
     /// The rows that this turn has read, and that may have unknown fields. Only those can come back edited.
     pub(super) partly_read: BTreeSet<Bytes>,
     /// A log has none.
@@ -77,7 +78,7 @@ pub(crate) struct Source {
 
 impl Handle {
     pub(super) fn new(header: Header) -> Self {
-        let (changes, owner) = (BTreeMap::new(), Owner::Nobody);
+        let (changes, owner) = (Pending::default(), Owner::Nobody);
         Self(Arc::new(Mutex::new(Core {
             header,
             stored: None,
@@ -144,6 +145,10 @@ impl Handle {
 
     /// Only `keys` rows can exist in the span.
     async fn read(&self, mut span: Span, limit: usize, keys: usize) -> Page {
+        if budget::is_exceeded() {
+            // Its turn fails when the handler yields, and rows are missing since.
+            return std::future::pending().await;
+        }
         let (mut changes, mut next) = (Vec::new(), None);
         let (error, stored) = {
             let core = self.core();

@@ -63,7 +63,7 @@ impl<T> Log<T> {
         }
         let core = &mut *self.handle.change();
         core.header = Header::Log { id: core.header.id(), first: number.min(end), next: end };
-        core.changes = core.changes.split_off(&ordered::number(number));
+        core.changes.remove_before(&ordered::number(number));
     }
 
     /// Drops all entries but the last `count`.

@@ -84,7 +84,7 @@ impl<K: MapKey, V> Map<K, V> {
         match value {
             None if core.stored.is_none() => core.changes.remove(&key),
             value => core.changes.insert(key, value),
-        };
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod arguments;
 mod ask;
+pub(crate) mod budget;
 mod call;
 mod changes;
 mod commit;
