@@ -20,6 +20,8 @@ pub(crate) struct Settings {
     /// The collection that it follows. `None` for the states.
     field: Option<String>,
     consumers: Vec<String>,
+    /// Further consumers, which handle `complete`.
+    mirrors: Vec<String>,
     limit: Option<u64>,
     refuses: bool,
     keep: f64,
@@ -88,10 +90,10 @@ fn feed<T: 'static>(
     if settings.refuses {
         feed = feed.when_full(WhenFull::Refuse);
     }
-    for name in &settings.consumers {
+    for name in settings.consumers.iter().chain(&settings.mirrors) {
         let (queue, kind) = (Arc::clone(queue), kind.to_owned());
         let consumer = json!([settings.field, name]);
-        feed = feed.consumer(name, move |batch| {
+        let consume = move |batch: ChangeBatch<T>| {
             let input = format!("[{consumer},{}]", batch_to_json(&batch, to_json));
             let (queue, work) = (Arc::clone(&queue), Work::new("consume", 0, kind.clone(), Some(input)));
             async move {
@@ -100,7 +102,9 @@ fn feed<T: 'static>(
                     failure => failure.to_string(),
                 })
             }
-        });
+        };
+        let is_mirror = settings.mirrors.contains(name);
+        feed = if is_mirror { feed.mirror(name, consume) } else { feed.consumer(name, consume) };
     }
     Ok(feed)
 }

@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from decimal import Decimal
@@ -122,7 +122,7 @@ def office(cookie_file: Path, tmp_path_factory: pytest.TempPathFactory) -> Itera
     folder = tmp_path_factory.mktemp("office")
     with Node("office", cookie_file=cookie_file, data_dir=folder, durable="office", shards=2) as node:
         rows = {"lines": Feed(), "payments": Feed({"mirror": PAYMENTS})}
-        node.serve_durable("invoices", Invoice, changes=Feed({"mirror": STATES}), row_changes=rows)
+        node.serve_durable("invoices", Invoice, changes=Feed(mirrors={"mirror": STATES}), row_changes=rows)
         node.wait_for_store(PATIENCE)
         yield node
 
@@ -247,6 +247,8 @@ def test_a_wrong_declaration_is_rejected(office: Node) -> None:
         office.serve_durable("drafts", Invoice, row_changes={"total": Feed()})
     with pytest.raises(TypeError, match="functions by name"):
         Feed(print)  # type: ignore[arg-type]
+    with pytest.raises(ValueError, match="give it once"):
+        Feed({"copy": print}, mirrors={"copy": print})
 
 
 @pytest.mark.slow
@@ -275,3 +277,31 @@ def test_a_full_feed_that_refuses_fails_turns_while_its_consumer_hangs(office: N
         until(lambda: len(attempts) > 2)
     finally:
         released.set()
+
+
+@pytest.mark.slow
+def test_only_a_mirror_goes_on_after_a_gap(office: Node) -> None:
+    released, plain, mirror = threading.Event(), Mirror(), Mirror()
+
+    def delayed(target: Mirror) -> Callable[[ChangeBatch[Invoice]], None]:
+        def consume(batch: ChangeBatch[Invoice]) -> None:
+            released.wait(PATIENCE)
+            target(batch)
+
+        return consume
+
+    released.set()
+    feed = Feed({"plain": delayed(plain)}, mirrors={"mirror": delayed(mirror)}, limit=2_000)
+    invoice = office.serve_durable("lossy", Invoice, changes=feed)["1"]
+    invoice.call("annotate", "first")
+    until(lambda: "1" in plain.values() and "1" in mirror.values())
+    released.clear()
+    try:
+        for n in range(9):
+            invoice.call("annotate", str(n) * 1_000)
+    finally:
+        released.set()
+    until(lambda: "1" in mirror.values() and mirror.values()["1"].note == "8" * 1_000)
+    assert all(state.note != "8" * 1_000 for state in plain.values().values())
+    office.rescan("lossy/changes", "plain")
+    until(lambda: "1" in plain.values() and plain.values()["1"].note == "8" * 1_000)

@@ -75,12 +75,15 @@ class Feed:
     """Functions by name, which may be `async def`. Each gets every change at least once, on the leader of its shard.
 
     The batches of several shards arrive concurrently. After an exception the changes are retried in smaller batches.
+    A gap may hide a deletion, so a consumer stops there until a `rescan`, and `doctor` reports that.
     """
     _: KW_ONLY
+    mirrors: Mapping[str, Callable[[ChangeBatch[Any]], object]] = field(default_factory=dict)
+    """Consumers that handle `complete`. They go on after a gap, and get all keys again."""
     limit: int | None = None
     """How many bytes of changes each shard keeps. The default is that of a stream."""
     when_full: Literal["drop_oldest", "refuse"] = "drop_oldest"
-    """If a consumer is as far behind as the limit, it gets all keys again. With `refuse` the kind's turns fail."""
+    """A consumer that is as far behind as the limit gets a gap. With `refuse` the kind's turns fail instead."""
     keep: float = 86_400
     """How long a change that no consumer needs is kept for outside readers. It is dropped within twice that time."""
     timeout: float = 300
@@ -89,8 +92,11 @@ class Feed:
     def __post_init__(self) -> None:
         if self.when_full not in ("drop_oldest", "refuse"):
             raise ValueError(f"`when_full` is {self.when_full!r}: give 'drop_oldest' or 'refuse'")
-        if not isinstance(self.consumers, Mapping) or not all(map(callable, self.consumers.values())):
-            raise TypeError('`consumers` has functions by name: write Feed({"warehouse": upsert})')
+        for functions in (self.consumers, self.mirrors):
+            if not isinstance(functions, Mapping) or not all(map(callable, functions.values())):
+                raise TypeError('`consumers` and `mirrors` have functions by name: write Feed({"warehouse": upsert})')
+        if both := sorted(self.consumers.keys() & self.mirrors.keys()):
+            raise ValueError(f"`{both[0]}` is among both `consumers` and `mirrors`: give it once")
 
 
 def read_batch(plain: Any, decode: Decode) -> tuple[ChangeBatch[Any], list[ValueError]]:

@@ -172,6 +172,7 @@ class HostedKind:
         return {
             "field": field,
             "consumers": list(feed.consumers),
+            "mirrors": list(feed.mirrors),
             "limit": feed.limit,
             "refuses": feed.when_full == "refuse",
             "keep": feed.keep,
@@ -184,7 +185,7 @@ class HostedKind:
         batch, errors = read_batch(plain, decode)
         if errors:
             raise errors[0]
-        self._coroutines.finish(feed.consumers[consumer](batch))
+        self._coroutines.finish({**feed.consumers, **feed.mirrors}[consumer](batch))
 
     def run(self, turn: Turn, stored: Stored | None, rows: Rows, tag: str, text: str) -> dict[str, object]:
         """Runs a handler, and returns all that is to be committed."""
