@@ -264,6 +264,16 @@ pub enum SpawnError {
         /// The name.
         name: String,
     },
+    /// A stream or a feed has too many consumers.
+    #[error(
+        "a stream or feed has {count} consumers, and the limit is {max}: let one consumer pass its batches on, or use outside readers"
+    )]
+    TooManyConsumers {
+        /// Their number.
+        count: usize,
+        /// The limit.
+        max: usize,
+    },
     /// A route converts the `Result` of a handler into another type, so its `Err` could not roll the turn back.
     #[error(
         "the upgrade of `{tag}` version {version} in `{kind}` hides an `Err`, which would then commit: give that message a handler of its own"

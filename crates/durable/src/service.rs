@@ -11,6 +11,7 @@ use keyed::Owners;
 use netkernel::Dispatch;
 use shards::{Host, OpenError, Settings, Topology};
 
+use crate::changes::epochs;
 use crate::client::Client;
 use crate::client::caller::Caller;
 use crate::error::SpawnError;
@@ -95,6 +96,9 @@ impl Service {
         values::assumptions::verify()
             .map_err(|changed| OpenError::Dependency { reason: changed.to_string() })?;
         host.open(settings, Arc::clone(leaders) as _).await?;
+        if host.is_copy() {
+            node.tasks.spawn(epochs::adopt_copy(self.caller(), Host::clone(host)));
+        }
         Ok(Store::new(Arc::clone(node), Arc::clone(leaders), Host::clone(host)))
     }
 

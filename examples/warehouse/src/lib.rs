@@ -22,7 +22,7 @@ pub fn mirrored(shop: App, warehouse: &Warehouse) -> App {
 }
 
 fn feed(log: &'static str, warehouse: Warehouse) -> Feed<Entry> {
-    Feed::new().timeout(BATCH_TIMEOUT).consumer("warehouse", move |batch| {
+    Feed::new().timeout(BATCH_TIMEOUT).mirror("warehouse", move |batch| {
         let warehouse = warehouse.clone();
         // `{:#}` adds the causes of an error, for `clusterluck doctor`.
         async move { warehouse.apply(log, batch).await.map_err(|error| format!("{error:#}")) }

@@ -1,4 +1,4 @@
-//! Adds the states and rows that a turn has left for the background, as they are now.
+//! Adds the rows of a collection that a turn has moved or put back, as they are now. Release 0.1.6 also left large turns for it.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use netkernel::host::{self, Limit};
 use shards::rows::Span;
 use shards::{Broken, Unread, encode};
 
-use super::turn::TURN_BYTES;
+use super::staging::ENTRY_BYTES;
 use super::{header_in, rows_of};
 use crate::format::rows::changes::{Backfill, StoredChange, Subject, backfills, parse_backfill};
 use crate::format::rows::turns::state as state_row;
@@ -31,7 +31,7 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
             None if from == prefix => added.await,
             None => from = Bytes::from_static(prefix),
         }
-        if uncommitted_bytes >= TURN_BYTES.get() {
+        if uncommitted_bytes >= ENTRY_BYTES.get() {
             leader.write(Vec::new()).await;
             uncommitted_bytes = 0;
         }
@@ -49,7 +49,7 @@ async fn add_page(leader: &Leader, row: &Bytes) -> Result<usize, Broken> {
     let health = &leader.term.health;
     let (name, key) = health.parsed(parse_backfill(row))?;
     let subject = health.parsed(Subject::of(name))?;
-    // A turn may extend the row at any time, so it is read under the lock that replaces it.
+    // A turn may begin it again at any time, so it is read under the lock that replaces it.
     let read = |cached: &Cached<'_>| {
         let Some(Backfill { from, until }) = cached.get(row)? else { return Ok((Vec::new(), None)) };
         let (changes, next) = read_page(cached, &key, subject, Span::new(from, until.clone()))?;
@@ -89,7 +89,7 @@ fn read_page(
     let (mut changes, mut bytes) = (Vec::new(), 0);
     for (row, value) in page.rows {
         bytes += row.len() + value.len();
-        if bytes > TURN_BYTES.get() && !changes.is_empty() {
+        if bytes > ENTRY_BYTES.get() && !changes.is_empty() {
             return Ok((changes, Some(row)));
         }
         changes.push(StoredChange::Set { row, value });

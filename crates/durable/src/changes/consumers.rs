@@ -3,11 +3,13 @@
 //! ```text
 //!   Scanning ──its last page──▶ Scanned ──all shards have scanned──▶ Complete ──delivered──▶ Done
 //!      ▲                           └──another is still scanning, and will ask in its turn──────▶ Done
-//!      └──from any stage: a gap, a new epoch, an operator, or a higher floor of another shard
+//!      └──from any stage: a new epoch, an operator, or a higher floor of another shard
 //! ```
 //!
 //! A shard that may have lost a deletion chooses a floor above its versions. The others adopt it, and scan too. When all have scanned,
 //! each existing key has been delivered with at least that version, so the consumer can delete whatever it has below.
+//!
+//! A shard with a gap defers its new floor. It stays at `Scanned` until all have scanned, reports that, and then begins again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +17,7 @@ use std::time::Duration;
 use netkernel::{Responder, host};
 use shards::Broken;
 
+use super::epochs::version_after_loss;
 use super::{check_floor, not_begun, scan};
 use crate::error::Error;
 use crate::format::rows::changes::{Scan, ScanPosition, ScanStage, StoredFeed, Subject};
@@ -76,14 +79,18 @@ pub(super) async fn coordinate(leader: Arc<Leader>, name: String, consumer: Stri
     let mut announced = 0;
     loop {
         let changed = leader.scan_changed.notified();
-        let scan =
-            leader.state().streams.head(&name).and_then(|head| head.feed().scans.get(&consumer).cloned());
-        let is_due = |scan: &Scan| match scan.stage {
-            ScanStage::Scanning(_) => scan.floor > announced,
-            ScanStage::Scanned => true,
-            ScanStage::Complete | ScanStage::Done => false,
+        let due = |feed: &StoredFeed| {
+            let scan = feed.scans.get(&consumer)?;
+            let is_due = match scan.stage {
+                ScanStage::Scanning(_) => scan.floor > announced,
+                ScanStage::Scanned => true,
+                ScanStage::Complete => false,
+                ScanStage::Done => feed.deferred.contains_key(&consumer),
+            };
+            is_due.then(|| scan.clone())
         };
-        let Some(Scan { floor, stage, .. }) = scan.filter(is_due) else {
+        let scan = leader.state().streams.head(&name).and_then(|head| due(head.feed()));
+        let Some(Scan { floor, stage, .. }) = scan else {
             changed.await;
             continue;
         };
@@ -95,26 +102,40 @@ pub(super) async fn coordinate(leader: Arc<Leader>, name: String, consumer: Stri
             continue;
         };
         announced = floor;
-        if stage == ScanStage::Scanned {
+        if !matches!(stage, ScanStage::Scanning(_)) {
             leader.room().await;
-            conclude(&leader, (&name, &consumer), floor, answers.iter().all(|(_, is_scanned)| *is_scanned));
+            let is_complete = answers.iter().all(|(_, is_scanned)| *is_scanned);
+            if !conclude(&leader, (&name, &consumer), floor, is_complete) {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
         }
     }
 }
 
-fn conclude(leader: &Leader, (name, consumer): (&str, &str), floor: u64, is_complete: bool) {
+/// Moves a scan on that this shard has finished. Returns false if it has to wait for the other shards.
+fn conclude(leader: &Leader, (name, consumer): (&str, &str), floor: u64, is_complete: bool) -> bool {
     let state = &mut *leader.state();
     let mut head = state.streams.head(name).cloned().expect("a stream stays");
-    let Some(scan) = head.feed_mut().scans.get_mut(consumer).filter(|scan| scan.floor == floor) else {
-        return;
-    };
-    assert_eq!(scan.stage, ScanStage::Scanned, "only a higher floor takes a scan back");
-    scan.stage = if is_complete { ScanStage::Complete } else { ScanStage::Done };
-    if is_complete {
-        host::reached("the scan of a feed is complete");
-        tracing::info!(feed = name, consumer, "a consumer has received all existing keys");
+    let feed = head.feed_mut();
+    let is_deferring = feed.deferred.contains_key(consumer);
+    let Some(scan) = feed.scans.get_mut(consumer).filter(|scan| scan.floor == floor) else { return true };
+    match (&scan.stage, is_complete) {
+        (ScanStage::Scanned, true) => {
+            host::reached("the scan of a feed is complete");
+            tracing::info!(feed = name, consumer, "a consumer has received all existing keys");
+            scan.stage = ScanStage::Complete;
+        }
+        (ScanStage::Scanned, false) if is_deferring => return false,
+        (ScanStage::Scanned, false) => scan.stage = ScanStage::Done,
+        (ScanStage::Done, true) => _ = feed.rescan(consumer),
+        // Its new floor may overtake the report of the last shard, so it reports the end itself.
+        (ScanStage::Done, false) => scan.stage = ScanStage::Scanned,
+        (ScanStage::Scanning(_) | ScanStage::Complete, _) => {
+            unreachable!("only a higher floor takes a scan back")
+        }
     }
     store(leader, state, name, head, Vec::new());
+    true
 }
 
 /// Begins a scan with another shard's floor, or without one for an operator. Answers whether this shard has finished it.
@@ -137,12 +158,15 @@ pub(crate) fn answer(
         let error = Error::invalid(format_args!("the feed `{name}` has no consumer `{consumer}`"));
         return Reply::Failed(error).send(responder);
     }
+    if floor.is_none() && leader.node.stream(name).is_some_and(|declared| declared.stops_at_gaps(consumer)) {
+        head.close_gap(consumer);
+        state.streams.forget_stall(name, consumer);
+    }
     let feed = head.feed_mut();
     let before = feed.scans.get(consumer).map(|scan| scan.floor);
-    let scan = match floor {
-        Some(floor) => feed.scan_from(consumer, floor),
-        None => feed.rescan(consumer),
-    };
+    // The store may have been put back from a snapshot, and the mirror may have versions that it has lost.
+    let floor = floor.unwrap_or_else(|| version_after_loss(leader, feed.version));
+    let scan = feed.scan_from(consumer, floor);
     let is_scanned = !matches!(scan.stage, ScanStage::Scanning(_));
     if before != Some(scan.floor) {
         store(leader, state, name, head, Vec::new());

@@ -15,7 +15,7 @@ use crate::collections::without_rows;
 use crate::format::encoding;
 use crate::format::rows::changes::{StoredChange, Subject};
 use crate::names::{Field, MapKey, Name, Server};
-use crate::streams::{Declared, Delivery, WhenFull};
+use crate::streams::{Declared, Delivery, WhenFull, check_consumers};
 use crate::{Caller, Log, Map, Service, SpawnError, Store, kind};
 
 /// The changes of a kind's states or of a collection's rows, from [`Server::changes`] or [`Field::changes`]. Its handle is a
@@ -31,9 +31,12 @@ pub struct Changes<T> {
 /// ```
 /// use durable::{ChangeBatch, Feed};
 ///
-/// let feed = Feed::new().consumer("warehouse", |batch: ChangeBatch<String>| async move {
+/// let feed = Feed::new().mirror("warehouse", |batch: ChangeBatch<String>| async move {
 ///     for change in batch.changes {
 ///         println!("{} is {:?} in version {}", change.key, change.value, change.version);
+///     }
+///     if let Some(floor) = batch.complete {
+///         println!("whatever has a version below {floor} is deleted");
 ///     }
 ///     Ok::<(), std::io::Error>(())
 /// });
@@ -96,16 +99,16 @@ impl<T: 'static> Changes<T> {
     ///
     /// # Errors
     ///
-    /// [`SpawnError::Declaration`]
+    /// [`SpawnError::Declaration`] or [`SpawnError::TooManyConsumers`]
     pub fn check(self, feed: &Feed<T>) -> Result<(), SpawnError> {
-        SpawnError::check_names(feed.consumers.iter().map(|(name, _)| name.as_str()))
+        check_consumers(&feed.consumers)
     }
 
     /// Has a node record these changes, and run their consumers. Declare it before its kind, or each start may cause a scan.
     ///
     /// # Errors
     ///
-    /// [`SpawnError::Declaration`]
+    /// [`SpawnError::Declaration`] or [`SpawnError::TooManyConsumers`]
     pub fn declare(self, node: &Service, feed: Feed<T>) -> Result<(), SpawnError> {
         node.node().add_feed(self.subject(), feed.into_declared(self.decode))
     }
@@ -161,7 +164,7 @@ impl<T: 'static> Feed<T> {
 
     /// What happens when a consumer is as far behind as the limit.
     ///
-    /// By default the oldest changes are dropped, and the consumer then gets all keys again. It misses only the states in between.
+    /// By default the oldest changes are dropped. A [`mirror`](Self::mirror) then gets all keys again, and any other consumer stops.
     /// With [`WhenFull::Refuse`] the kind's turns fail instead, which suits an audit log. No outside reader holds changes back.
     #[must_use]
     pub fn when_full(mut self, choice: WhenFull) -> Self {
@@ -188,6 +191,9 @@ impl<T: 'static> Feed<T> {
     /// Adds a consumer, which gets every existing key and every later change at least once.
     ///
     /// It runs on the leader of each shard, and is retried as the [consumer of a stream](crate::Stream::consumer) is.
+    ///
+    /// A gap may hide a deletion, so it stops there, and `doctor` reports that. [`rescan`](Caller::rescan) lets it go on.
+    /// A [`mirror`](Self::mirror) needs no operator.
     #[must_use]
     pub fn consumer<F, Failure>(
         mut self,
@@ -204,6 +210,24 @@ impl<T: 'static> Feed<T> {
         });
         self.consumers.push((name.to_owned(), boxed));
         self
+    }
+
+    /// Adds a [consumer](Self::consumer) that handles [`complete`](ChangeBatch::complete): it deletes or ignores whatever has a lower version.
+    ///
+    /// So it goes on after a gap, and gets all keys again. A gap follows a full feed, a build without the feed, and every way back to
+    /// an earlier state of the store.
+    #[must_use]
+    pub fn mirror<F, Failure>(
+        mut self,
+        name: &str,
+        consume: impl Fn(ChangeBatch<T>) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+        Failure: fmt::Display,
+    {
+        self.declared.mirrors.insert(name.to_owned());
+        self.consumer(name, consume)
     }
 
     fn into_declared(self, decode: Decode<T>) -> Declared {

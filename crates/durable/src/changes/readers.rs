@@ -7,41 +7,57 @@ use netkernel::{Responder, host};
 use shards::Broken;
 use shards::rows::Span;
 
+use super::epochs::version_after_loss;
 use super::{backfill, check_floor, not_begun, scan};
 use crate::error::Error;
 use crate::format::rows::changes::{ScanPosition, Subject};
 use crate::format::rows::streams::{Head, event};
+use crate::format::rows::terms::TermId;
 use crate::format::wire::{FeedPage, FeedRead, Position, Reply};
 use crate::leader::reads::{self, Found};
+use crate::leader::terms::Witnessed;
 use crate::leader::{Cached, Leader, State};
 use crate::streams::leader::{BATCH_EVENTS, store};
 
 pub(crate) async fn answer(
     leader: Arc<Leader>,
     name: String,
-    read: FeedRead,
+    (read, seen): (FeedRead, Option<TermId>),
     responder: Responder,
 ) -> Result<(), Broken> {
-    let is_on = leader.state().streams.head(&name).is_some_and(|head| head.epoch().is_some());
-    let reply = match (Subject::of(&name), read) {
-        _ if leader.term.is_read_only => Reply::Failed(Error::read_only()),
-        (Some(_), FeedRead::Events { from, waits }) if is_on => {
-            return events(&leader, &name, from, waits, responder).await;
+    let epoch = leader.state().streams.head(&name).and_then(Head::epoch);
+    let (subject, epoch) = match Subject::of(&name).zip(epoch) {
+        _ if leader.term.is_read_only => {
+            Reply::Failed(Error::read_only()).send(responder);
+            return Ok(());
         }
-        (Some(subject), FeedRead::Scan { floor, from }) if is_on => {
-            return page(&leader, (&name, subject), floor, &from, responder).await;
+        Some(found) => found,
+        None => {
+            // The next leader may have it.
+            Reply::Retry { leader: None, cause: not_begun(&leader, &name) }.send(responder);
+            return Ok(());
         }
-        // The next leader may have it.
-        _ => Reply::Retry { leader: None, cause: not_begun(&leader, &name) },
     };
-    reply.send(responder);
-    Ok(())
+    let Witnessed { is_lost, term } = leader.witness(seen).await?;
+    match read {
+        _ if is_lost => {
+            let state = &mut *leader.state();
+            let head = state.streams.head(&name).expect("a stream stays");
+            let reply = restart(head, (epoch, version_after_loss(&leader, head.feed().version)), term);
+            leader.reply(state, responder, reply);
+            Ok(())
+        }
+        FeedRead::Events { from, waits } => events(&leader, &name, (from, term), waits, responder).await,
+        FeedRead::Scan { floor, from } => {
+            page(&leader, (&name, subject), floor, (&from, term), responder).await
+        }
+    }
 }
 
 async fn events(
     leader: &Arc<Leader>,
     name: &str,
-    from: Option<Position>,
+    (from, term): (Option<Position>, Option<TermId>),
     waits: bool,
     responder: Responder,
 ) -> Result<(), Broken> {
@@ -52,7 +68,8 @@ async fn events(
         };
         let is_kept = |from: &Position| (head.first.number..=head.end.number).contains(&from.number);
         let Some(Position { number, .. }) = from.filter(|from| from.log == epoch && is_kept(from)) else {
-            return Ok(Some(Found::Now(restart(head, epoch))));
+            // A deletion that the reader has missed has a higher version than the state that it still has.
+            return Ok(Some(Found::Now(restart(head, (epoch, head.feed().version), term))));
         };
         let count = (head.end.number - number).min(BATCH_EVENTS.get() as u64);
         if count == 0 && (waits || backfill::is_pending(cached, name)?) {
@@ -60,33 +77,37 @@ async fn events(
         }
         let span = Span::new(event(name, number), event(name, number + count));
         let (leader, name, backlog) = (Arc::clone(leader), name.to_owned(), head.end.number - number);
-        Ok(Some(Found::dense(state, span, count, move |values| reply_with(&leader, &name, &values, backlog))))
+        Ok(Some(Found::dense(state, span, count, move |values| {
+            reply_with(&leader, &name, &values, backlog, term)
+        })))
     };
     let none = Reply::done(&FeedPage::Events { events: Vec::new(), backlog: 0, is_last: false });
     reads::await_rows(leader, &leader.stream_changed, find, none, responder).await
 }
 
-fn restart(head: &Head, epoch: u64) -> Reply {
+fn restart(head: &Head, (epoch, floor): (u64, u64), term: Option<TermId>) -> Reply {
     host::reached("a reader of a feed begins a scan");
     let position = Position { log: epoch, number: head.end.number };
-    // A deletion that the reader has missed has a higher version than the state that it still has.
-    Reply::done(&FeedPage::Restart { position, floor: head.feed().version })
+    Reply::done(&(FeedPage::Restart { position, floor }, term))
 }
 
-fn reply_with(leader: &Leader, name: &str, values: &[Bytes], backlog: u64) -> Reply {
+fn reply_with(leader: &Leader, name: &str, values: &[Bytes], backlog: u64, term: Option<TermId>) -> Reply {
     let events: Result<Vec<_>, _> = values.iter().map(|value| leader.term.health.decode(value)).collect();
     let (Ok(mut events), Some(subject)) = (events, Subject::of(name)) else {
         return Reply::retry("the files of the shard's leader are damaged");
     };
     scan::upgrade(leader, subject, &mut events);
-    Reply::done(&FeedPage::Events { backlog: backlog - events.len() as u64, events, is_last: backlog == 0 })
+    Reply::done(&(
+        FeedPage::Events { backlog: backlog - events.len() as u64, events, is_last: backlog == 0 },
+        term,
+    ))
 }
 
 async fn page(
     leader: &Leader,
     (name, subject): (&str, Subject<'_>),
     floor: u64,
-    from: &ScanPosition,
+    (from, term): (&ScanPosition, Option<TermId>),
     responder: Responder,
 ) -> Result<(), Broken> {
     if let Err(error) = check_floor(floor) {
@@ -98,7 +119,7 @@ async fn page(
     let version = raise(leader, name, floor);
     let (mut events, next) = scan::page(leader, subject, from, (version, BATCH_EVENTS.get())).await?;
     scan::upgrade(leader, subject, &mut events);
-    leader.reply(&mut leader.state(), responder, Reply::done(&FeedPage::Scan { events, next }));
+    leader.reply(&mut leader.state(), responder, Reply::done(&(FeedPage::Scan { events, next }, term)));
     Ok(())
 }
 

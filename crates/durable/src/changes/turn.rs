@@ -2,16 +2,15 @@
 
 use bytes::Bytes;
 use keyed::Key;
-use netkernel::host::{self, Limit};
+use netkernel::host;
 use shards::{Unread, encode};
 
 use super::header_in;
 use crate::format::encoding::ordered;
+use crate::format::rows::Write;
 use crate::format::rows::changes::{Backfill, StoredChange, Subject, backfill};
 use crate::format::rows::collections::{Header, elements};
 use crate::format::rows::turns::state as state_row;
-use crate::format::rows::{self, Write};
-use crate::format::wire::TURN_BYTES_MAX;
 use crate::leader::{Cached, Leader, State};
 use crate::streams::leader::Planned;
 
@@ -26,40 +25,24 @@ pub(crate) enum Outcome<'a> {
     Deleted,
 }
 
-/// What the feeds of a key's collections need to know about it before a turn.
+/// The value of a key's `S` row before a turn, if a feed follows one of its collections.
 #[derive(Default)]
-pub(crate) struct Before {
-    /// The value of its `S` row.
-    state: Option<Bytes>,
-    /// What earlier turns have left for the background, by feed. It is read only for a large turn.
-    backfills: Vec<(String, Backfill)>,
-}
+pub(crate) struct Before(Option<Bytes>);
 
 /// The changes of one turn in one feed.
 #[derive(Default)]
 struct TurnChanges {
     now: Vec<StoredChange>,
-    later: Option<Backfill>,
+    /// The turn has not seen all the rows that the collection now has.
+    needs_backfill: bool,
 }
 
 impl Before {
-    pub(crate) fn read(
-        state: &State,
-        cached: &Cached<'_>,
-        key: &Key,
-        writes: &[Write],
-    ) -> Result<Self, Unread> {
-        let mut before = Self::default();
-        for (name, ..) in state.streams.feeds_of(key.kind()).filter(|(_, subject, _)| subject.field.is_some())
-        {
-            before.state = cached.bytes(&state_row(key.as_str()))?;
-            if is_large(key, writes) {
-                before
-                    .backfills
-                    .extend(cached.get(&backfill(name, key))?.map(|rest| (name.to_owned(), rest)));
-            }
+    pub(crate) fn read(state: &State, cached: &Cached<'_>, key: &Key) -> Result<Self, Unread> {
+        if state.streams.feeds_of(key.kind()).any(|(_, subject, _)| subject.field.is_some()) {
+            return Ok(Self(cached.bytes(&state_row(key.as_str()))?));
         }
-        Ok(before)
+        Ok(Self(None))
     }
 }
 
@@ -75,30 +58,32 @@ pub(crate) fn plan(leader: &Leader, state: &State, key: &Key, outcome: Outcome<'
             continue;
         }
         let changes = match (outcome, field) {
-            (Outcome::Deleted, _) => TurnChanges { now: vec![StoredChange::Deleted], later: None },
-            (Outcome::Written { writes, .. }, None) => of_state(key, writes),
+            (Outcome::Deleted, _) => TurnChanges { now: vec![StoredChange::Deleted], needs_backfill: false },
+            (Outcome::Written { writes, .. }, None) => {
+                let now = Vec::from_iter(new_state(key, writes).cloned().map(StoredChange::State));
+                TurnChanges { needs_backfill: now.is_empty(), now }
+            }
             (Outcome::Written { writes, before }, Some(field)) => {
-                let old = before.state.as_ref().and_then(|row| header_in(row, field));
+                let old = before.0.as_ref().and_then(|row| header_in(row, field));
                 let new = new_state(key, writes).and_then(|row| header_in(row, field));
                 if new.is_none() {
                     planned.misfit = Some(format!("it has no collection `{field}` for the feed `{name}`"));
                 }
-                let earlier = before.backfills.iter().find(|(feed, _)| feed == name).map(|(_, rest)| rest);
-                let taken_bytes = shards::rows::size(&planned.writes);
-                let mut changes = of_rows(key, writes, (old, new), taken_bytes);
-                changes.later = changes.later.map(|later| earlier.into_iter().fold(later, Backfill::union));
-                changes
+                of_rows(key, writes, old, new)
             }
         };
-        if changes.now.is_empty() && changes.later.is_none() {
+        if changes.now.is_empty() && !changes.needs_backfill {
             continue;
         }
         let mut head = head.clone();
         for change in &changes.now {
-            planned.writes.push(head.append_change(name, key, change));
+            planned.changes.push(head.append_change(name, key, change));
         }
-        if let Some(later) = changes.later {
-            planned.writes.push((backfill(name, key), Some(encode(&later))));
+        if changes.needs_backfill {
+            let all = ordered::all();
+            planned
+                .changes
+                .push((backfill(name, key), Some(encode(&Backfill { from: all.from, until: all.until }))));
             planned.has_backfill = true;
         }
         planned.set_head(name, head);
@@ -110,20 +95,8 @@ fn new_state<'a>(key: &Key, writes: &'a [Write]) -> Option<&'a Bytes> {
     writes.iter().rfind(|(written, _)| *written == row)?.1.as_ref()
 }
 
-fn of_state(key: &Key, writes: &[Write]) -> TurnChanges {
-    match new_state(key, writes).filter(|_| !is_large(key, writes)) {
-        Some(value) => TurnChanges { now: vec![StoredChange::State(value.clone())], later: None },
-        None => TurnChanges { now: Vec::new(), later: Some(everything()) },
-    }
-}
-
-/// `old` and `new` are the collection before and after the turn, whose other events have `taken_bytes`.
-fn of_rows(
-    key: &Key,
-    writes: &[Write],
-    (old, new): (Option<Header>, Option<Header>),
-    taken_bytes: usize,
-) -> TurnChanges {
+/// `old` and `new` are the collection before and after the turn.
+fn of_rows(key: &Key, writes: &[Write], old: Option<Header>, new: Option<Header>) -> TurnChanges {
     let mut changes = TurnChanges::default();
     let is_replaced = old.map(Header::id) != new.map(Header::id);
     match (old, new) {
@@ -139,25 +112,12 @@ fn of_rows(
     let (stored, removed): (Vec<_>, Vec<_>) =
         written_rows(key, new, writes).into_iter().partition(|(_, value)| value.is_some());
     // It has come from another field, or earlier steps of a put-back have written its rows.
-    if is_replaced && (!removed.is_empty() || stored.len() as u64 != new.len()) {
-        changes.later = Some(everything());
-        return changes;
-    }
-    // The background sees only the rows that exist.
-    if !removed.is_empty()
-        && shards::rows::size(writes) + taken_bytes + event_bytes(key, &removed) > REMOVING_TURN_BYTES
-    {
-        return TurnChanges { now: vec![StoredChange::Deleted], later: Some(everything()) };
-    }
-    changes.now.extend(removed.into_iter().map(|(row, _)| StoredChange::Removed { row }));
-    if is_large(key, writes) {
-        let keys = || stored.iter().map(|(row, _)| row);
-        let ends = keys().min().zip(keys().max());
-        changes.later = ends.map(|(first, last)| Backfill { from: first.clone(), until: rows::after(last) });
-    } else {
-        let stored =
-            stored.into_iter().filter_map(|(row, value)| Some(StoredChange::Set { row, value: value? }));
-        changes.now.extend(stored);
+    changes.needs_backfill = is_replaced && (!removed.is_empty() || stored.len() as u64 != new.len());
+    if !changes.needs_backfill {
+        changes.now.extend(removed.into_iter().chain(stored).map(|(row, value)| match value {
+            Some(value) => StoredChange::Set { row, value },
+            None => StoredChange::Removed { row },
+        }));
     }
     changes
 }
@@ -172,25 +132,3 @@ fn written_rows(key: &Key, header: Header, writes: &[Write]) -> Vec<Write> {
         .filter(|(row, _)| (&span.from..&span.until).contains(&row))
         .collect()
 }
-
-fn everything() -> Backfill {
-    let span = ordered::all();
-    Backfill { from: span.from, until: span.until }
-}
-
-/// Whether a turn leaves its states and rows for the background.
-fn is_large(key: &Key, writes: &[Write]) -> bool {
-    shards::rows::size(writes) + event_bytes(key, writes) > TURN_BYTES.get()
-}
-
-/// About the size of an event for each of these writes.
-fn event_bytes(key: &Key, writes: &[Write]) -> usize {
-    shards::rows::size(writes) + writes.len() * (EVENT_BYTES + key.as_str().len() + key.kind().len())
-}
-
-/// A turn's rows and their changes together. Half of a turn's limit, so that declaring a feed makes no state too large.
-pub(super) const TURN_BYTES: Limit = Limit::new("bytes of a turn with its changes", 512 << 10, 600);
-/// It leaves room for a turn's receipt and its messages.
-const REMOVING_TURN_BYTES: usize = TURN_BYTES_MAX / 8 * 7;
-/// What an event takes besides the keys and the value, with the usual name of a field.
-const EVENT_BYTES: usize = 64;

@@ -14,8 +14,9 @@ use super::changes::{ChangeBatch, Changed, Decode, RowChange, decode_row, decode
 use super::positions::Positions;
 use crate::client::{Client, POLL_TIMEOUT};
 use crate::error::Error;
-use crate::format::rows::changes::{ScanPosition, Subject};
+use crate::format::rows::changes::{BATCHES_PER_PAGE, ScanPosition, Subject};
 use crate::format::rows::streams::StoredEvent;
+use crate::format::rows::terms::{TermId, with_term};
 use crate::format::wire::{FeedPage, FeedRead, Operation, Position};
 use crate::format::{cursor, encoding};
 
@@ -39,7 +40,7 @@ struct Pages {
     shards: Option<Positions<ShardProgress>>,
     scan: ScanProgress,
     /// The shards that are being asked, each with the number of the call that has asked it.
-    polls: JoinSet<(Route, u64, Result<FeedPage, Error>)>,
+    polls: JoinSet<(Route, u64, Answer)>,
     polled: BTreeSet<ShardId>,
     /// Whether the leaders hold those requests until they have a change.
     polls_wait: bool,
@@ -52,10 +53,20 @@ struct ShardProgress {
     position: Option<Position>,
     /// `None` when its scan has ended.
     scan: Option<ScanPosition>,
-    /// Its events are nearly read, so its scan is next.
     #[serde(skip)]
-    is_scan_due: bool,
+    recent: Recent,
 }
+
+/// What a reader notes of a shard's last answers.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+struct Recent {
+    /// Of the leader that has answered last.
+    term: Option<TermId>,
+    /// The batches of events since the last page of the scan, which is next at [`BATCHES_PER_PAGE`].
+    batches: u8,
+}
+
+type Answer = Result<(FeedPage, Option<TermId>), Error>;
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct ScanProgress {
@@ -65,10 +76,15 @@ struct ScanProgress {
     is_reported: bool,
     /// The caller has yet to learn that it has missed changes.
     has_gap: bool,
+    /// The floor of another scan, for a gap during this one.
+    #[serde(skip)]
+    next_floor: Option<u64>,
 }
 
+/// The skipped fields follow it, where release 0.1.6 ignores them.
 #[derive(Serialize, Deserialize)]
 struct Cursor {
+    /// Inverted while another scan must follow, so that release 0.1.6 begins one.
     store: u64,
     children: Children,
     shards: Vec<ShardProgress>,
@@ -100,6 +116,8 @@ impl Caller {
     /// Has a consumer get all keys again, for example because its mirror was lost. `feed` is the
     /// [name](crate::names::Changes::name) of its changes. It returns when the scan has begun.
     ///
+    /// A consumer that has [stopped at a gap](crate::Feed::consumer) goes on. It never gets the deletions that it has missed, so empty its copy first.
+    ///
     /// # Errors
     ///
     /// [`Error::Invalid`] without such a consumer, or [`Error::Unavailable`]. The scan may have begun, and it is safe to repeat.
@@ -119,8 +137,8 @@ impl<T> ChangeReader<T> {
         Self { skips_unreadable: true, ..self }
     }
 
-    /// Begins after the batch of a [`cursor`](Self::cursor). That of another feed fails as [`Error::Invalid`]. With that of another
-    /// store, as after a restore, the reader gets all keys again.
+    /// Begins after the batch of a [`cursor`](Self::cursor). That of another feed fails as [`Error::Invalid`]. After a restore,
+    /// or if a cold copy has replaced changes that the cursor has had, the reader gets all keys again.
     pub fn after(self, cursor: &str) -> Self {
         Self { pages: Pages::new(self.pages.client, self.pages.feed, Some(cursor.to_owned())), ..self }
     }
@@ -197,9 +215,10 @@ impl Pages {
 
     fn cursor(&self) -> Option<String> {
         let Some(Positions { shards, positions }) = &self.shards else { return self.start.clone() };
-        let (store, children) = (shards.store().id, shards.children());
-        let place = Cursor { store, children, shards: positions.clone(), scan: self.scan };
-        Some(cursor::write(&encode(&place), &self.feed))
+        let store = self.scan.store_in_cursor(shards);
+        let place = Cursor { store, children: shards.children(), shards: positions.clone(), scan: self.scan };
+        let recent = Vec::from_iter(positions.iter().map(|shard| shard.recent));
+        Some(cursor::write(&encode(&(place, self.scan.next_floor, recent)), &self.feed))
     }
 
     /// `None` if it does not wait, and no shard has anything.
@@ -213,8 +232,12 @@ impl Pages {
         loop {
             let shards = self.follow_shards().await?;
             if self.is_complete() {
+                let notices = self.notices(Some(self.scan.floor));
                 self.scan.is_reported = true;
-                return Ok(Some(self.notices(Some(self.scan.floor))));
+                if let Some(floor) = self.scan.next_floor.take() {
+                    self.scan_all(floor);
+                }
+                return Ok(Some(notices));
             }
             for route in shards.routes().filter(|route| !exhausted.contains(route)) {
                 self.poll(route);
@@ -224,8 +247,10 @@ impl Pages {
                 polled.map_err(|_| Error::unavailable("the runtime is shutting down"))?;
             self.polled.remove(&route.shard);
             let mut shard = self.shard(route.shard).clone();
-            let mut events = match answer {
+            shard.recent.term = answer.as_ref().ok().and_then(|(_, term)| *term).or(shard.recent.term);
+            let mut events = match answer.map(|(page, _)| page) {
                 Ok(FeedPage::Restart { position, floor }) => {
+                    *self.shard(route.shard) = shard;
                     self.restart(route.shard, position, floor);
                     exhausted.clear();
                     continue;
@@ -234,14 +259,15 @@ impl Pages {
                     if let Some(position) = &mut shard.position {
                         position.number = position.number.saturating_add(events.len() as u64);
                     }
-                    shard.is_scan_due = backlog == 0;
+                    shard.recent.batches =
+                        if backlog == 0 { BATCHES_PER_PAGE } else { shard.recent.batches.saturating_add(1) };
                     if is_last && !waits && shard.scan.is_none() && call == self.calls {
                         exhausted.insert(route);
                     }
                     events
                 }
                 Ok(FeedPage::Scan { events, next }) => {
-                    (shard.scan, shard.is_scan_due) = (next, false);
+                    (shard.scan, shard.recent.batches) = (next, 0);
                     events
                 }
                 Err(_) if self.client.router.is_outdated(route) => continue,
@@ -269,15 +295,25 @@ impl Pages {
 
     /// A shard has no events for the reader's position. Its deletions since then show only if all shards scan with its floor.
     fn restart(&mut self, shard: ShardId, position: Position, floor: u64) {
-        self.scan.has_gap |= self.shard(shard).position.replace(position).is_some();
-        self.shard(shard).scan = Some(ScanPosition::default());
+        let is_gap = self.shard(shard).position.replace(position).is_some();
+        self.scan.has_gap |= is_gap;
+        if is_gap && !self.scan.is_reported {
+            // A reader that keeps falling behind would never finish a scan that begins again.
+            self.scan.next_floor = self.scan.next_floor.max(Some(floor));
+        } else if floor > self.scan.floor {
+            self.scan_all(floor);
+        } else {
+            self.shard(shard).scan = Some(ScanPosition::default());
+            self.scan.is_reported = false;
+        }
+    }
+
+    fn scan_all(&mut self, floor: u64) {
+        self.scan.floor = self.scan.floor.max(floor);
         self.scan.is_reported = false;
-        if floor > self.scan.floor {
-            self.scan.floor = floor;
-            self.end_polls();
-            for other in self.shards.iter_mut().flat_map(|shards| &mut shards.positions) {
-                other.scan = Some(ScanPosition::default());
-            }
+        self.end_polls();
+        for shard in self.shards.iter_mut().flat_map(|shards| &mut shards.positions) {
+            shard.scan = Some(ScanPosition::default());
         }
     }
 
@@ -286,16 +322,19 @@ impl Pages {
         if !self.polled.insert(route.shard) {
             return;
         }
-        let ShardProgress { position, scan, is_scan_due } = self.shard(route.shard).clone();
+        let ShardProgress { position, scan, recent } = self.shard(route.shard).clone();
         let waits = self.polls_wait && position.is_some() && scan.is_none();
-        let read = match scan.filter(|_| is_scan_due && position.is_some()) {
+        let read = match scan.filter(|_| recent.batches >= BATCHES_PER_PAGE && position.is_some()) {
             Some(from) => FeedRead::Scan { floor: self.scan.floor, from },
             None => FeedRead::Events { from: position, waits },
         };
         let (client, call) = (Arc::clone(&self.client), self.calls);
         let read = Operation::ReadFeed { feed: self.feed.clone(), read };
         let deadline = client.deadline(waits.then_some(POLL_TIMEOUT));
-        self.polls.spawn(async move { (route, call, client.ask(route, &read, deadline).await) });
+        self.polls.spawn(async move {
+            let reply = client.send_as_reader(route, (&read, recent.term), deadline).await;
+            (route, call, reply.and_then(|reply| with_term(&reply)))
+        });
     }
 
     fn end_polls(&mut self) {
@@ -313,9 +352,8 @@ impl Pages {
         if self.shards.is_none() {
             let mut shards = Positions::new(newest.store());
             if let Some(start) = &self.start {
-                let stored: Cursor =
-                    postcard::from_bytes(&cursor::parse(start, &self.feed)?).map_err(Error::invalid)?;
-                is_valid = stored.store == newest.store().id;
+                let stored = Cursor::parse(&cursor::parse(start, &self.feed)?)?;
+                is_valid = stored.store == stored.scan.store_in_cursor(&newest);
                 shards.shards.merge(stored.children);
                 (shards.positions, self.scan) = (stored.shards, stored.scan);
             }
@@ -336,6 +374,24 @@ impl Pages {
             self.end_polls();
         }
         Ok(shards)
+    }
+}
+
+impl ScanProgress {
+    fn store_in_cursor(&self, shards: &ShardMap) -> u64 {
+        if self.next_floor.is_some() { !shards.store().id } else { shards.store().id }
+    }
+}
+
+impl Cursor {
+    fn parse(place: &[u8]) -> Result<Self, Error> {
+        let (mut cursor, rest): (Self, _) = postcard::take_from_bytes(place).map_err(Error::invalid)?;
+        let (next_floor, recent): (_, Vec<_>) = postcard::from_bytes(rest).unwrap_or_default();
+        cursor.scan.next_floor = next_floor;
+        for (shard, recent) in cursor.shards.iter_mut().zip(recent) {
+            shard.recent = recent;
+        }
+        Ok(cursor)
     }
 }
 

@@ -25,7 +25,7 @@ pub struct ChangeBatch<T> {
     /// It comes after the first scan, and again after each later one. A consumer gets it on any one node.
     pub complete: Option<u64>,
     /// Changes before these are lost, and a scan makes up for them. The reader has fallen behind, a build without the feed has run, or
-    /// the store was restored or recovered by force.
+    /// the store has gone back to an earlier state. Only [mirrors](crate::Feed::mirror) and outside readers get such a batch.
     pub has_gap: bool,
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use genserver::System;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use shards::{Route, ShardId, ShardMap, encode};
 use tokio::task::JoinSet;
 use values::stored;
@@ -16,6 +17,7 @@ use super::positions::Positions;
 use crate::client::{Client, POLL_TIMEOUT};
 use crate::error::Error;
 use crate::format::rows::streams::StoredEvent;
+use crate::format::rows::terms::{TermId, with_term};
 use crate::format::wire::{Entries, Operation};
 use crate::format::{cursor, encoding};
 
@@ -28,17 +30,28 @@ pub struct Events<E> {
     stream: String,
     /// The cursor to begin at.
     start: Option<String>,
-    /// The number of each shard's next event, where `None` stands for the oldest. `None` before the first read.
-    place: Option<Positions<Option<u64>>>,
+    /// `None` before the first read.
+    place: Option<Positions<ShardPlace>>,
     /// Events of one shard that were read and not returned.
     page: (ShardId, VecDeque<Bytes>),
     /// The shards that are being asked.
-    polls: JoinSet<(Route, Result<Entries, Error>)>,
+    polls: JoinSet<(Route, Answer)>,
     polled: BTreeSet<ShardId>,
     /// The shard that [`next_stored`](Self::next_stored) has asked last.
     turn: Option<ShardId>,
     event: PhantomData<fn() -> E>,
 }
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+struct ShardPlace {
+    /// The number of the next event. `None` stands for the oldest.
+    next: Option<u64>,
+    /// Of the leader that has answered last. In a cursor the terms come last, where release 0.1.6 ignores them.
+    #[serde(skip)]
+    term: Option<TermId>,
+}
+
+type Answer = Result<(Entries, Option<TermId>), Error>;
 
 impl<E: DeserializeOwned + 'static> Events<E> {
     pub(crate) fn new(client: Arc<Client>, stream: &str) -> Self {
@@ -55,11 +68,9 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     /// An opaque text for [`after`](Self::after), which is safe in a URL. `None` before the first read.
     #[must_use]
     pub fn cursor(&self) -> Option<String> {
-        let write = |Positions { shards, positions }: &Positions<_>| {
-            // Until the first split it is the same cursor that release 0.1.3 returned.
-            let children =
-                (*shards != ShardMap::founding(shards.store())).then(|| encode(&shards.children()));
-            let place = [encode(positions), children.unwrap_or_default()].concat();
+        let write = |Positions { shards, positions }: &Positions<ShardPlace>| {
+            let terms = Vec::from_iter(positions.iter().map(|place| place.term));
+            let place = encode(&(positions, shards.children(), terms));
             cursor::write(&place, &(shards.store().id, &self.stream))
         };
         self.place.as_ref().map(write).or_else(|| self.start.clone())
@@ -71,7 +82,8 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     ///
     /// The next call continues after each of these:
     ///
-    /// - [`Error::Gap`]: a shard has dropped events that this reader has not had. It continues at that shard's oldest.
+    /// - [`Error::Gap`]: a shard has dropped events that this reader has not had, or may have lost some that it has had, by a forced
+    ///   recovery or a cold copy. It continues at that shard's oldest.
     /// - [`Error::UnreadableState`]: the event is no `E`. It continues at the next one.
     /// - [`Error::Unavailable`] or [`Error::Overloaded`]. It continues at the same place. After a forced recovery has undone a split
     ///   that the reader has followed, it must begin again without its cursor.
@@ -131,13 +143,17 @@ impl<E: DeserializeOwned + 'static> Events<E> {
                 ));
             }
             None => {
-                let mut place = Positions::new(newest.store());
+                let mut place = Positions::<ShardPlace>::new(newest.store());
                 if let Some(start) = &self.start {
-                    let (stored, children);
-                    stored = cursor::parse(start, &(newest.store().id, &self.stream))?;
-                    (place.positions, children) =
-                        postcard::take_from_bytes(&stored).map_err(Error::invalid)?;
-                    place.shards.merge(postcard::from_bytes(children).unwrap_or_default());
+                    let stored = cursor::parse(start, &(newest.store().id, &self.stream))?;
+                    let (positions, rest) = postcard::take_from_bytes(&stored).map_err(Error::invalid)?;
+                    let (children, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                    let terms: Vec<_> = postcard::from_bytes(rest).unwrap_or_default();
+                    place.positions = positions;
+                    place.shards.merge(children);
+                    for (shard, term) in place.positions.iter_mut().zip(terms) {
+                        shard.term = term;
+                    }
                 }
                 self.place.insert(place)
             }
@@ -153,26 +169,28 @@ impl<E: DeserializeOwned + 'static> Events<E> {
         (self.polls, self.polled) = Default::default();
     }
 
-    fn position(&mut self, shard: ShardId) -> &mut Option<u64> {
+    fn position(&mut self, shard: ShardId) -> &mut ShardPlace {
         self.place.as_mut().expect("it has followed the shards").of(shard)
     }
 
-    fn ask(&mut self, route: Route, waits: bool) -> impl Future<Output = Result<Entries, Error>> + use<E> {
-        let (client, from) = (Arc::clone(&self.client), *self.position(route.shard));
+    fn ask(&mut self, route: Route, waits: bool) -> impl Future<Output = Answer> + use<E> {
+        let client = Arc::clone(&self.client);
+        let ShardPlace { next: from, term } = *self.position(route.shard);
         let read = Operation::Events { stream: self.stream.clone(), from, waits };
         let deadline = client.deadline((waits && from.is_some()).then_some(POLL_TIMEOUT));
-        async move { client.ask(route, &read, deadline).await }
+        async move { with_term(&client.send_as_reader(route, (&read, term), deadline).await?) }
     }
 
-    fn accept(&mut self, route: Route, answer: Result<Entries, Error>) -> Result<(), Error> {
+    fn accept(&mut self, route: Route, answer: Answer) -> Result<(), Error> {
         match answer {
-            Ok(Entries { from, values }) => {
-                *self.position(route.shard) = Some(from.number);
+            Ok((Entries { from, values }, term)) => {
+                let place = self.position(route.shard);
+                *place = ShardPlace { next: Some(from.number), term: term.or(place.term) };
                 self.page = (route.shard, values.into());
                 Ok(())
             }
             Err(Error::Gap { first }) => {
-                *self.position(route.shard) = Some(first);
+                *self.position(route.shard) = ShardPlace { next: Some(first), term: None };
                 Err(Error::Gap { first })
             }
             Err(_) if self.client.router.is_outdated(route) => Ok(()),
@@ -194,7 +212,7 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     fn pop(&mut self) -> Option<Result<Event<E>, Error>> {
         loop {
             let (shard, value) = (self.page.0, self.page.1.pop_front()?);
-            let position = self.position(shard);
+            let position = &mut self.position(shard).next;
             *position = position.map(|number| number.saturating_add(1));
             let Ok(stored) = postcard::from_bytes::<StoredEvent>(&value) else {
                 return Some(Err(Error::UnreadableReply));

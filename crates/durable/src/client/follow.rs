@@ -14,6 +14,7 @@ use values::stored;
 use crate::client::query::Query;
 use crate::client::{Client, POLL_TIMEOUT};
 use crate::error::Error;
+use crate::format::rows::terms::{TermId, with_term};
 use crate::format::wire::{Entries, Operation, Position, Table};
 use crate::format::{cursor, encoding};
 
@@ -28,6 +29,8 @@ pub struct Follower<T> {
     field: String,
     /// Of the first of `values`.
     position: Position,
+    /// Of the leader that has answered last.
+    term: Option<TermId>,
     values: VecDeque<Bytes>,
     entry: PhantomData<fn() -> T>,
 }
@@ -35,7 +38,7 @@ pub struct Follower<T> {
 impl<T: DeserializeOwned> Follower<T> {
     pub(crate) fn new(client: Arc<Client>, key: Result<Key, Error>, field: &str, number: u64) -> Self {
         let (field, position) = (field.to_owned(), Position { log: 0, number });
-        Self { client, key, field, position, values: VecDeque::new(), entry: PhantomData }
+        Self { client, key, field, position, term: None, values: VecDeque::new(), entry: PhantomData }
     }
 
     /// Begins at a [`cursor`](Self::cursor) instead of a number. That of another key or field fails as [`Error::Invalid`].
@@ -43,7 +46,8 @@ impl<T: DeserializeOwned> Follower<T> {
         self.values.clear();
         self.key = self.key.and_then(|key| {
             let place = cursor::parse(cursor, &(&key, &self.field))?;
-            self.position = postcard::from_bytes(&place).map_err(Error::invalid)?;
+            (self.position, self.term) =
+                with_term(&place).map_err(|_| Error::invalid("the cursor is malformed"))?;
             Ok(key)
         });
         self
@@ -62,11 +66,12 @@ impl<T: DeserializeOwned> Follower<T> {
         // The last entry comes with the log's id. An empty log names its next number in a gap.
         let from = Position { log: 0, number: last.map_or(u64::MAX, |(number, _)| number) };
         let follow = Operation::Follow { key: key.clone(), field: self.field.clone(), from };
-        self.position = match self.client.ask_about(&key, &follow).await {
-            Ok(Entries { from, values }) => {
-                Position { number: from.number + u64::from(!values.is_empty()), ..from }
+        let answer = self.client.send_about(&key, &follow, None).await;
+        (self.position, self.term) = match answer.and_then(|reply| with_term(&reply)) {
+            Ok((Entries { from, values }, term)) => {
+                (Position { number: from.number + u64::from(!values.is_empty()), ..from }, term)
             }
-            Err(Error::Gap { first }) => Position { log: 0, number: first },
+            Err(Error::Gap { first }) => (Position { log: 0, number: first }, None),
             Err(error) => return Err(error),
         };
         self.values.clear();
@@ -78,7 +83,7 @@ impl<T: DeserializeOwned> Follower<T> {
     /// Take it after an entry. Before the first one, and directly after a gap, it has only a number.
     #[must_use]
     pub fn cursor(&self) -> Option<String> {
-        Some(cursor::write(&encode(&self.position), &(self.key.as_ref().ok()?, &self.field)))
+        Some(cursor::write(&encode(&(self.position, self.term)), &(self.key.as_ref().ok()?, &self.field)))
     }
 
     /// Waits for the next entry, and returns it with its number. The key need not exist yet. It is cancel safe.
@@ -87,7 +92,8 @@ impl<T: DeserializeOwned> Follower<T> {
     ///
     /// The next call continues after each of these:
     ///
-    /// - [`Error::Gap`]: the entry was dropped, the log was replaced or restored, or it has not come this far. It continues at the oldest entry.
+    /// - [`Error::Gap`]: the entry was dropped, the log was replaced, the store has gone back to an earlier state, or the log has
+    ///   not come this far. It continues at the oldest entry.
     /// - [`Error::UnreadableState`]: the entry is no `T`. It continues at the next one.
     /// - [`Error::Unavailable`] or [`Error::Overloaded`]. It continues at the same entry.
     ///
@@ -103,10 +109,16 @@ impl<T: DeserializeOwned> Follower<T> {
             let key = self.key.as_ref().map_err(Error::clone)?;
             let follow =
                 Operation::Follow { key: key.clone(), field: self.field.clone(), from: self.position };
-            match self.client.ask_within(key, &follow, Some(POLL_TIMEOUT)).await {
-                Ok(Entries { from, values }) => (self.position, self.values) = (from, values.into()),
+            let answer =
+                self.client.send_about_as_reader(key, (&follow, self.term), Some(POLL_TIMEOUT)).await;
+            match answer.and_then(|reply| with_term(&reply)) {
+                Ok((Entries { from, values }, term)) => {
+                    (self.position, self.values) = (from, values.into());
+                    self.term = term.or(self.term);
+                }
                 Err(Error::Gap { first }) => {
                     self.position = Position { log: 0, number: first };
+                    self.term = None;
                     return Err(Error::Gap { first });
                 }
                 Err(error) => return Err(error),

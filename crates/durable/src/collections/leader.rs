@@ -14,10 +14,12 @@ use tokio::sync::Notify;
 use crate::error::Error;
 use crate::format::encoding::{self, ordered};
 use crate::format::rows::collections::{Header, elements};
+use crate::format::rows::terms::TermId;
 use crate::format::rows::turns::state as state_row;
 use crate::format::rows::{self, Expiring};
 use crate::format::wire::{Entries, Position, Reply};
 use crate::leader::reads::{self, Found, Ready};
+use crate::leader::terms::Witnessed;
 use crate::leader::{Cached, Leader, State};
 use crate::sync::locked;
 
@@ -104,13 +106,21 @@ fn any_key(cached: &Cached<'_>, prefix: &[u8]) -> Result<Option<Bytes>, Unread> 
 }
 
 /// Answers when the log has entries from a position on, or after a while.
-pub(crate) fn follow(leader: &Arc<Leader>, key: Key, field: String, from: Position, responder: Responder) {
+pub(crate) fn follow(
+    leader: &Arc<Leader>,
+    key: Key,
+    field: String,
+    (from, seen): (Position, Option<TermId>),
+    responder: Responder,
+) {
     let changed = Arc::clone(leader.state().followers.waiting.entry(key.clone()).or_default());
     let waiting = Arc::clone(leader);
     leader.spawn(async move {
+        let reader = waiting.witness(seen).await?;
         let none = Reply::done(&Entries { from, values: Vec::new() });
-        let find =
-            |state: &State, cached: &Cached<'_>| entries(&waiting, (state, cached), &key, &field, from);
+        let find = |state: &State, cached: &Cached<'_>| {
+            entries(&waiting, (state, cached), &key, &field, (from, reader))
+        };
         let result = reads::await_rows(&waiting, &changed, find, none, responder).await;
         let followers = &mut waiting.state().followers.waiting;
         drop(changed);
@@ -126,7 +136,7 @@ fn entries(
     (state, cached): (&State, &Cached<'_>),
     key: &Key,
     field: &str,
-    from: Position,
+    (from, reader): (Position, Witnessed),
 ) -> Result<Ready, Unread> {
     let (id, first, next) = match header(leader, (state, cached), key, field)? {
         Ok(Some(Header::Log { id, first, next })) => (id, first, next),
@@ -139,13 +149,13 @@ fn entries(
     // A restored store keeps the log's id, and gives the numbers after its backup to other entries.
     let log = (id ^ leader.term.store.id).max(1);
     let is_replaced = from.log != 0 && from.log != log;
-    if is_replaced || from.number < first || from.number > next {
+    if is_replaced || reader.is_lost || from.number < first || from.number > next {
         return Ok(Some(Found::Now(Reply::Failed(Error::Gap { first }))));
     }
     let count = (next - from.number).min(ENTRIES_MAX);
     let span = Span::new(ordered::number(from.number), ordered::number(from.number + count));
     let from = Position { log, ..from };
-    let reply = move |values: Vec<Bytes>| Reply::done(&Entries { from, values });
+    let reply = move |values: Vec<Bytes>| Reply::done(&(Entries { from, values }, reader.term));
     Ok((count > 0).then(|| Found::dense(state, ordered::under(&elements(key, id), &span), count, reply)))
 }
 

@@ -13,7 +13,7 @@ use crate::format::wire::{Operation, Reply, Table, declared_tags};
 use crate::messages::{flush, inbox, search};
 use crate::registers::{feed, merging};
 use crate::reminders::failing;
-use crate::streams::{consumer, leader as streams};
+use crate::streams::{consumer, leader as streams, readers as stream_readers};
 use crate::transactions::{home, locks};
 use crate::turns::{receipts, running};
 use crate::{import, indexes};
@@ -70,6 +70,7 @@ impl Leader {
         }
         // A failed disk drops the responder, so the caller retries.
         let leader = || Arc::clone(self);
+        let seen = || postcard::from_bytes(trailer).unwrap_or_default();
         match operation {
             Operation::Call(call) => mailbox::admit(self, Job::new(call, trailer, responder)),
             Operation::Deliver { source, generation, messages } => {
@@ -99,10 +100,14 @@ impl Leader {
                 };
                 reads::answer(self, find, responder);
             }
-            Operation::Follow { key, field, from } => collections::follow(self, key, field, from, responder),
-            Operation::Events { stream, from, waits } => streams::read(self, stream, from, waits, responder),
+            Operation::Follow { key, field, from } => {
+                collections::follow(self, key, field, (from, seen()), responder)
+            }
+            Operation::Events { stream, from, waits } => {
+                self.spawn(stream_readers::answer(leader(), stream, (from, seen()), waits, responder));
+            }
             Operation::ReadFeed { feed, read } => {
-                self.spawn(readers::answer(leader(), feed, read, responder));
+                self.spawn(readers::answer(leader(), feed, (read, seen()), responder));
             }
             Operation::ScanFeed { feed, consumer, floor } => {
                 consumers::answer(self, (&feed, &consumer), floor, responder);

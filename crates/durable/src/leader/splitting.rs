@@ -97,9 +97,13 @@ fn owner_of(row: &[u8], kinds: &BTreeMap<u64, String>, is_target: bool) -> Optio
         }
         // A quiet shard has no outbox, and a home keeps its number.
         Row::Outgoing | Row::Decision => Some(Owner::Parent),
-        Row::Index | Row::Received | Row::LatestSet | Row::SlotReceipt | Row::StreamHead | Row::Event => {
-            Some(Owner::Both)
-        }
+        Row::Index
+        | Row::Received
+        | Row::LatestSet
+        | Row::SlotReceipt
+        | Row::StreamHead
+        | Row::Event
+        | Row::Term => Some(Owner::Both),
     }
 }
 

@@ -11,13 +11,14 @@ use netkernel::{Responder, host};
 use shards::Broken;
 use shards::rows::Span;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::leader::{BATCH_EVENTS, store, with_consumers};
 use super::{Consume, Declared, Delivery};
 use crate::changes::consumers::{self, Scanned};
-use crate::changes::scan;
+use crate::changes::{scan, staging};
 use crate::client::events::Event;
-use crate::format::rows::changes::Subject;
+use crate::format::rows::changes::{BATCHES_PER_PAGE, Subject};
 use crate::format::rows::streams::{Head, Place, StoredEvent, event};
 use crate::format::wire::Reply;
 use crate::leader::{Cached, Leader, Release, State};
@@ -29,16 +30,6 @@ pub(super) enum Progress {
     Scan(Scanned),
 }
 
-/// What the consumer of a feed gets next, if it has both events and a scan.
-#[derive(Clone, Copy)]
-enum Turn {
-    Events,
-    /// Unless the events are more than a batch. A gap would restart the scan.
-    Scan,
-    /// It stays with what it has rejected, so that `doctor` sees it stall.
-    FailedScan,
-}
-
 /// `at` is the consumer's place among those of the stream.
 pub(super) async fn run(
     leader: Arc<Leader>,
@@ -48,10 +39,16 @@ pub(super) async fn run(
 ) -> Result<(), Broken> {
     let ((name, consume), mut pause) = (&declared.consumers[at], PAUSE_MIN);
     let mut limit = BATCH_EVENTS.get();
-    let mut turn = Turn::Events;
+    let stops_at_gaps = Subject::of(&stream).is_some() && declared.stops_at_gaps(name);
+    // The batches of events since the last page of a scan.
+    let mut batches = 0;
     loop {
         let changed = leader.stream_changed.notified();
-        let next = match next_of_scan(&leader, (&stream, name), turn, limit).await? {
+        if stops_at_gaps && stop_at_gap(&leader, (&stream, name)) {
+            changed.await;
+            continue;
+        }
+        let next = match next_of_scan(&leader, (&stream, name), batches, limit).await? {
             None => next_events(&leader, (&stream, name), &declared, limit).await?,
             page => page,
         };
@@ -59,6 +56,10 @@ pub(super) async fn run(
             changed.await;
             continue;
         };
+        // The gap has opened while the batch was read.
+        if stops_at_gaps && (batch.has_gap || batch.missed > 0) {
+            continue;
+        }
         if let Some(subject) = Subject::of(&stream) {
             scan::upgrade(&leader, subject, &mut batch.events);
         }
@@ -68,15 +69,19 @@ pub(super) async fn run(
         };
         leader.room().await;
         let has_failed = outcome.is_err();
-        turn = match (&progress, has_failed) {
-            (Progress::Events { .. }, false) => Turn::Scan,
-            (Progress::Events { .. }, true) | (Progress::Scan(_), false) => Turn::Events,
-            (Progress::Scan(_), true) => Turn::FailedScan,
+        // It stays with what it has rejected, so that `doctor` sees it stall.
+        batches = match (&progress, has_failed) {
+            (Progress::Events { .. }, false) => BATCHES_PER_PAGE.min(batches + 1),
+            (Progress::Events { .. }, true) | (Progress::Scan(_), false) => 0,
+            (Progress::Scan(_), true) => BATCHES_PER_PAGE,
         };
         // Halving finds the event that the consumer rejects, and delivers those before it.
         limit = if has_failed { batch.events.len() / 2 } else { limit * 2 }.clamp(1, BATCH_EVENTS.get());
         match outcome {
-            Ok(()) => advance(&leader, &mut leader.state(), (&stream, name), progress),
+            Ok(()) => {
+                let may_defer = batch.missed > 0 && leader.version()? >= DEFERRED_SCANS_VERSION;
+                advance(&leader, &mut leader.state(), (&stream, name), progress, may_defer);
+            }
             Err(error) => note_failure(&leader, (&stream, name), (&batch, progress), error),
         }
         pause = if has_failed { (pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN };
@@ -86,20 +91,41 @@ pub(super) async fn run(
     }
 }
 
-/// The next part of a feed's scan, if it is its turn.
+/// Whether the consumer of a feed has missed changes. `doctor` then says what to do.
+fn stop_at_gap(leader: &Leader, (stream, name): (&str, &str)) -> bool {
+    let mut state = leader.state();
+    let Some(live) = state.streams.0.get_mut(stream).filter(|live| live.head.has_gap(name)) else {
+        return false;
+    };
+    if let Some(waiting) = live.waiting.get_mut(name).filter(|waiting| !waiting.is_stopped) {
+        host::reached("a consumer stops at a gap");
+        let reason = format!(
+            "it has stopped, because it may have missed deletions: declare it as a `mirror` of the feed if it handles `complete`, \
+             or empty its copy and run `clusterluck durable rescan {stream} {name}`"
+        );
+        if let Some(suppressed) = leader.node.log_limit.admit("stopped consumer", Instant::now()) {
+            tracing::warn!(stream, consumer = name, reason, suppressed, "a consumer of a feed has a gap");
+        }
+        waiting.is_stopped = true;
+        waiting.error = Some(reason);
+    }
+    true
+}
+
+/// The next part of a feed's scan, if it is its turn after so many batches of events.
 async fn next_of_scan(
     leader: &Leader,
     (stream, name): (&str, &str),
-    turn: Turn,
+    batches: u8,
     limit: usize,
 ) -> Result<Option<(Delivery, Progress)>, Broken> {
     let Some(subject) = Subject::of(stream) else { return Ok(None) };
     let due = |head: &Head| {
         let backlog = head.events_from(head.consumers.get(name)?.next);
-        let is_due = match turn {
-            Turn::Events => backlog == 0,
-            Turn::Scan => backlog <= BATCH_EVENTS.get() as u64,
-            Turn::FailedScan => true,
+        let is_due = match batches {
+            0 => backlog == 0,
+            BATCHES_PER_PAGE.. => true,
+            _ => backlog <= BATCH_EVENTS.get() as u64,
         };
         let scan = head.feed().scans.get(name).filter(|scan| is_due && scan.stage.has_work())?;
         head.epoch().map(|_| (scan.clone(), head.feed().version))
@@ -116,8 +142,7 @@ async fn next_events(
     declared: &Declared,
     limit: usize,
 ) -> Result<Option<(Delivery, Progress)>, Broken> {
-    let (signal, committed) = oneshot::channel();
-    let (reading, count, from, missed, must_wait) = {
+    let (reading, count, from, missed, commits) = {
         let state = &mut *leader.state();
         // A feed adds its consumers when it begins.
         let lacks_it = |head: &&Head| head.feed.is_none() && !head.consumers.contains_key(name);
@@ -132,13 +157,22 @@ async fn next_events(
         let count = head.events_from(from).min(limit as u64);
         let (until, missed) = (from.number + count, from.number - next.number);
         let reading = state.gate.read(Span::new(event(stream, from.number), event(stream, until)), limit);
-        let must_wait =
-            state.gate.await_row(&event(stream, until.saturating_sub(1)), || Release::Signal(signal));
-        (reading, usize::try_from(count).expect("it is a batch's limit at most"), from, missed, must_wait)
+        let commits = [event(stream, until.saturating_sub(1)), staging::PUBLISHED].map(|row| {
+            let mut committed = None;
+            state.gate.await_row(&row, || {
+                let (signal, receiver) = oneshot::channel();
+                committed = Some(receiver);
+                Release::Signal(signal)
+            });
+            committed
+        });
+        (reading, usize::try_from(count).expect("it is a batch's limit at most"), from, missed, commits)
     };
-    if must_wait && committed.await.is_err() {
-        // The leader has ended.
-        return std::future::pending().await;
+    for committed in commits.into_iter().flatten() {
+        if committed.await.is_err() {
+            // The leader has ended.
+            return std::future::pending().await;
+        }
     }
     let (health, page) = (&leader.term.health, reading.dense_page(count).await?);
     health.parsed((count == 0 || !page.rows.is_empty()).then_some(()))?;
@@ -171,30 +205,44 @@ async fn deliver(
     tokio::time::timeout(limit, contained).await.unwrap_or_else(timed_out)
 }
 
-/// Stores the consumer's progress. The events that it has missed in a feed begin a scan.
-fn advance(leader: &Leader, state: &mut State, (stream, name): (&str, &str), progress: Progress) {
+/// Records the consumer's progress. The events that it has missed in a feed cause a scan, which `may_defer` until the running one has ended.
+fn advance(
+    leader: &Leader,
+    state: &mut State,
+    (stream, name): (&str, &str),
+    progress: Progress,
+    may_defer: bool,
+) {
     let live = state.streams.0.get_mut(stream).expect("a stream stays");
-    live.waiting.remove(name);
-    let mut head = live.head.clone();
     match progress {
         Progress::Events { next, missed } => {
-            let consumer = head.consumers.get_mut(name).expect("a consumer that runs cannot be removed");
+            let consumer = live.head.consumers.get_mut(name).expect("a consumer that runs cannot be removed");
             // An operator may have skipped an event meanwhile.
             consumer.next = consumer.next.max(next);
             consumer.missed = consumer.missed.saturating_add(missed);
-            if let Some(feed) = head.feed.as_mut().filter(|_| missed > 0) {
-                host::reached("a consumer of a feed falls into a gap");
+            let Some(feed) = live.head.feed.as_mut().filter(|_| missed > 0) else {
+                return live.moved(leader, name);
+            };
+            host::reached("a consumer of a feed falls into a gap");
+            if let Some(suppressed) = leader.node.log_limit.admit("gap", Instant::now()) {
                 tracing::warn!(
                     stream,
                     consumer = name,
                     missed,
+                    suppressed,
                     "a consumer has missed changes, and gets all keys again"
                 );
+            }
+            if may_defer {
+                feed.defer_scan(name);
+            } else {
                 feed.rescan(name);
             }
         }
-        Progress::Scan(scanned) => scanned.apply(head.feed_mut(), name),
+        Progress::Scan(scanned) => scanned.apply(live.head.feed_mut(), name),
     }
+    live.waiting.remove(name);
+    let head = live.head.clone();
     store(leader, state, stream, head, Vec::new());
 }
 
@@ -211,7 +259,15 @@ fn note_failure(
         }
         _ => (error, None),
     };
-    tracing::warn!(stream, consumer = name, error, "a consumer of a stream failed, and is retried");
+    if let Some(suppressed) = leader.node.log_limit.admit("failed consumer", Instant::now()) {
+        tracing::warn!(
+            stream,
+            consumer = name,
+            error,
+            suppressed,
+            "a consumer of a stream failed, and is retried"
+        );
+    }
     let mut state = leader.state();
     if let Some(waiting) = state.streams.0.get_mut(stream).and_then(|live| live.waiting.get_mut(name)) {
         (waiting.error, waiting.rejected) = (Some(error), rejected);
@@ -248,11 +304,16 @@ pub(crate) async fn skip_event(
         let live = state.streams.0.get_mut(stream).expect("it has a head");
         let consumer = live.head.consumers.get_mut(name).expect("it has a next event");
         consumer.missed = consumer.missed.saturating_add(1);
-        advance(&leader, state, (stream, name), progress);
+        advance(&leader, state, (stream, name), progress, false);
+        // The reply promises that it is stored.
+        let head = state.streams.head(stream).cloned().expect("a stream stays");
+        store(&leader, state, stream, head, Vec::new());
     }
     leader.reply(state, responder, Reply::done(&is_next));
     Ok(())
 }
 
+/// A leader of release 0.1.6 would forget a deferred scan.
+const DEFERRED_SCANS_VERSION: u32 = 6;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(10);

@@ -1,10 +1,11 @@
-//! A leader's part of streams: it appends the events of turns, drops old ones, and answers readers.
+//! A leader's part of streams: it appends the events of turns, drops old ones, and stores the positions of consumers.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use keyed::Key;
 use netkernel::Responder;
 use netkernel::host::{self, Limit};
@@ -14,15 +15,15 @@ use tokio::time::Instant;
 
 use super::{Declared, WhenFull, consumer};
 use crate::catalog::StreamInfo;
-use crate::changes::epochs;
+use crate::changes::{epochs, staging};
 use crate::error::Error;
 use crate::format::rows::changes::Subject;
 use crate::format::rows::streams::{Consumer, Head, Place, StoredEvent, event, parse_event, parse_head};
 use crate::format::rows::transactions::Emitted;
 use crate::format::rows::{self, Row, Write};
-use crate::format::wire::{Entries, Position, Reply};
-use crate::leader::reads::{self, Found, Ready};
-use crate::leader::{Cached, Leader, Release, State};
+use crate::format::wire::Reply;
+use crate::leader::clean_up::{self, Chore};
+use crate::leader::{Leader, Release, State};
 use crate::status::Problem;
 
 /// The streams that a shard has events of, by name.
@@ -33,14 +34,18 @@ pub(super) struct Live {
     pub(super) head: Head,
     /// The consumers that have something to handle.
     pub(super) waiting: BTreeMap<String, Waiting>,
-    /// A turn was refused, and no consumer has made room since.
-    pub(super) is_full: bool,
+    /// The oldest event that a consumer needed when a turn was last refused.
+    full_at: Option<Place>,
+    /// A consumer has moved since the head was submitted.
+    is_unsaved: bool,
 }
 
 pub(super) struct Waiting {
     /// It has made no progress since.
     since: Instant,
     pub(super) error: Option<String>,
+    /// It waits at a gap, for an operator or another build.
+    pub(super) is_stopped: bool,
     /// The key of a scan that it has rejected alone, and how far the scan is without it.
     pub(super) rejected: Option<(Key, consumer::Progress)>,
 }
@@ -48,7 +53,11 @@ pub(super) struct Waiting {
 /// The events of one turn. [`apply`] must follow when they are submitted.
 #[derive(Default)]
 pub(crate) struct Planned {
-    pub(crate) writes: Vec<Write>,
+    /// What the handler has emitted.
+    pub(crate) events: Vec<Write>,
+    /// What the feeds of its kind add.
+    pub(crate) changes: Vec<Write>,
+    pub(crate) head_writes: Vec<Write>,
     heads: BTreeMap<String, Head>,
     /// It leaves changes for the background.
     pub(crate) has_backfill: bool,
@@ -57,39 +66,69 @@ pub(crate) struct Planned {
 }
 
 impl Live {
-    /// Takes a changed head.
-    pub(super) fn update(&mut self, head: Head) {
+    /// Takes a changed head, which is being submitted.
+    fn update(&mut self, head: Head) {
         self.waiting.retain(|name, _| head.has_work(name));
         for name in head.consumers.keys().filter(|name| head.has_work(name)) {
             if !self.waiting.contains_key(name) {
-                self.waiting
-                    .insert(name.clone(), Waiting { since: Instant::now(), error: None, rejected: None });
+                self.waiting.insert(name.clone(), Waiting::new());
             }
         }
-        self.is_full &= head.needed() == self.head.needed();
+        self.full_at = self.full_at.filter(|needed| *needed == head.needed());
+        self.is_unsaved = false;
         self.head = head;
+    }
+
+    /// Notes the progress of a consumer, whose position in the head has changed. [`save_positions`] stores it.
+    pub(super) fn moved(&mut self, leader: &Leader, consumer: &str) {
+        self.waiting.remove(consumer);
+        if self.head.has_work(consumer) {
+            self.waiting.insert(consumer.to_owned(), Waiting::new());
+        }
+        self.is_unsaved = true;
+        leader.consumer_moved.notify_one();
+    }
+}
+
+impl Waiting {
+    fn new() -> Self {
+        Self { since: Instant::now(), error: None, is_stopped: false, rejected: None }
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.is_stopped || self.since.elapsed() >= STALLED
     }
 }
 
 impl Streams {
-    pub(crate) fn load(term: &Leadership, gate: &Gate<Release>) -> Result<Self, Broken> {
+    pub(crate) fn load(term: &Leadership, gate: &mut Gate<Release>) -> Result<Self, Broken> {
         let mut streams = Self::default();
         for (row, value) in rows::all(gate, Row::StreamHead.prefix())? {
-            streams.set(
-                term.health.parsed(parse_head(&row))?.to_owned(),
-                term.health.parsed(Head::read(&value))?,
-            );
+            let name = term.health.parsed(parse_head(&row))?;
+            let head = term.health.parsed(Head::read(&value))?;
+            if head.feed.is_some() {
+                staging::remove_strays(gate, name, &head)?;
+            }
+            streams.set(name.to_owned(), head);
         }
         Ok(streams)
     }
 
     fn set(&mut self, name: String, head: Head) {
-        let new = || Live { head: Head::default(), waiting: BTreeMap::new(), is_full: false };
+        let new =
+            || Live { head: Head::default(), waiting: BTreeMap::new(), full_at: None, is_unsaved: false };
         self.0.entry(name).or_insert_with(new).update(head);
     }
 
     pub(crate) fn head(&self, name: &str) -> Option<&Head> {
         self.0.get(name).map(|live| &live.head)
+    }
+
+    /// Forgets why a consumer has stopped or failed.
+    pub(crate) fn forget_stall(&mut self, stream: &str, consumer: &str) {
+        if let Some(live) = self.0.get_mut(stream) {
+            live.waiting.remove(consumer);
+        }
     }
 
     /// The names and heads of all feeds of changes.
@@ -112,10 +151,7 @@ impl Streams {
 
     /// Whether a consumer has events to handle, and is not stalled.
     pub(crate) fn is_consuming(&self) -> bool {
-        self.0
-            .values()
-            .flat_map(|live| live.waiting.values())
-            .any(|waiting| waiting.since.elapsed() < STALLED)
+        self.0.values().flat_map(|live| live.waiting.values()).any(|waiting| !waiting.is_stalled())
     }
 
     /// Those with events, and those that this node has declared.
@@ -128,12 +164,11 @@ impl Streams {
 
     pub(crate) fn problems(&self, leader: &Leader) -> Vec<Problem> {
         let mut problems = Vec::new();
-        for (stream, Live { head, waiting, is_full }) in &self.0 {
+        for (stream, Live { head, waiting, full_at, .. }) in &self.0 {
+            let is_full = full_at.is_some_and(|needed| needed == head.needed());
             problems.extend(is_full.then(|| Problem::StreamFull { stream: stream.clone() }));
             let declared = leader.node.stream(stream);
-            for (name, Waiting { error, .. }) in
-                waiting.iter().filter(|(_, it)| it.since.elapsed() >= STALLED)
-            {
+            for (name, Waiting { error, .. }) in waiting.iter().filter(|(_, it)| it.is_stalled()) {
                 let runs =
                     declared.iter().flat_map(|declared| &declared.consumers).any(|(known, _)| known == name);
                 let otherwise =
@@ -169,19 +204,20 @@ pub(crate) fn plan(leader: &Leader, state: &State, key: &Key, events: &[Emitted]
             Some(declared) => with_consumers(state.streams.head(stream), &declared),
             None => state.streams.head(stream).cloned().unwrap_or_default(),
         });
-        let (key, serial, value) = (key.clone(), state.gate.next_number(), value.clone());
-        planned.writes.push(
+        let (key, serial, value) =
+            (key.clone(), leader.event_serial(state.gate.next_number()), value.clone());
+        planned.events.push(
             head.append(stream, StoredEvent { key, serial, value, consumed_by: Vec::new(), end_offset: 0 }),
         );
     }
-    planned.writes.extend(planned.heads.iter().map(|(stream, head)| head.write(stream)));
+    planned.head_writes.extend(planned.heads.iter().map(|(stream, head)| head.write(stream)));
     planned
 }
 
 impl Planned {
     /// Adds the new head of a feed.
     pub(crate) fn set_head(&mut self, stream: &str, head: Head) {
-        self.writes.push(head.write(stream));
+        self.head_writes.push(head.write(stream));
         self.heads.insert(stream.to_owned(), head);
     }
 
@@ -197,7 +233,7 @@ impl Planned {
                 && head.bytes_from(head.needed()) > declared.limit_bytes(&leader.term);
             if is_over && declared.when_full == WhenFull::Refuse {
                 host::reached("a stream is full");
-                live.is_full = true;
+                live.full_at = Some(live.head.needed());
                 return Err(Error::Overloaded);
             }
         }
@@ -207,7 +243,7 @@ impl Planned {
 
 /// Takes the heads of a turn's streams, and returns its writes. Submit them under the same lock.
 pub(crate) fn apply(leader: &Leader, state: &mut State, key: &Key, planned: Planned) -> Vec<Write> {
-    let Planned { writes, heads, has_backfill, misfit } = planned;
+    let Planned { events, changes, head_writes, heads, has_backfill, misfit } = planned;
     if !heads.is_empty() {
         leader.stream_changed.notify_waiters();
     }
@@ -218,7 +254,7 @@ pub(crate) fn apply(leader: &Leader, state: &mut State, key: &Key, planned: Plan
         state.unreadable.record(key, reason);
     }
     heads.into_iter().for_each(|(name, head)| state.streams.set(name, head));
-    writes
+    events.into_iter().chain(changes).chain(head_writes).collect()
 }
 
 /// Submits a head that no turn has changed, after other writes.
@@ -233,6 +269,7 @@ pub(crate) fn store(leader: &Leader, state: &mut State, name: &str, head: Head, 
 /// Starts the tasks of each stream, when the program declares it.
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     let (mut streams, mut seen) = (leader.node.watch_streams(), Vec::new());
+    leader.spawn(save_positions(Arc::clone(&leader)));
     loop {
         let declared = streams.borrow_and_update().clone();
         for (name, declared) in declared {
@@ -253,6 +290,28 @@ pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     }
 }
 
+/// Stores the heads in which consumers have moved. A head has the positions of all its consumers, so a write for each move would
+/// cost the square of their number. After a crash, the batches since the last write are delivered again.
+async fn save_positions(leader: Arc<Leader>) -> Result<(), Broken> {
+    loop {
+        leader.consumer_moved.notified().await;
+        leader.room().await;
+        let mut consumers = 0;
+        {
+            let state = &mut *leader.state();
+            let unsaved = state.streams.0.iter().filter(|(_, live)| live.is_unsaved);
+            for (name, head) in Vec::from_iter(unsaved.map(|(name, live)| (name.clone(), live.head.clone())))
+            {
+                consumers += head.consumers.len() as u64;
+                store(&leader, state, &name, head, Vec::new());
+            }
+        }
+        if consumers >= CONSUMERS_PER_MS {
+            tokio::time::sleep(Duration::from_millis(consumers / CONSUMERS_PER_MS)).await;
+        }
+    }
+}
+
 /// Drops the oldest events while the stream is over its limit. Events that no consumer needs go an eighth at a time.
 async fn trim(leader: Arc<Leader>, name: String, declared: Arc<Declared>) -> Result<(), Broken> {
     let limit_bytes = declared.limit_bytes(&leader.term);
@@ -263,26 +322,38 @@ async fn trim(leader: Arc<Leader>, name: String, declared: Arc<Declared>) -> Res
     let is_due = |head: &Head| head.bytes_from(head.first) > limit_bytes && may_go(head);
     loop {
         let changed = leader.stream_changed.notified();
-        if !drop_oldest(&leader, &name, is_due, may_go).await? {
+        clean_up::begin_step(&mut leader.state(), Chore::Stream(name.clone()));
+        let Dropped { events, is_due } = drop_oldest(&leader, &name, is_due, may_go).await?;
+        clean_up::end_step(&leader, &mut leader.state(), &Chore::Stream(name.clone()), &events, is_due);
+        if !is_due {
             changed.await;
         }
     }
 }
 
-/// Drops up to a page of events, for as long as the oldest may go. Returns false at once if that is not due.
+/// A step of [`drop_oldest`].
+#[derive(Default)]
+pub(crate) struct Dropped {
+    events: Vec<(Bytes, Bytes)>,
+    /// Another was due right after it.
+    pub(crate) is_due: bool,
+}
+
+/// Drops up to a page of events, for as long as the oldest may go. It returns at once if that is not due.
 pub(crate) async fn drop_oldest(
     leader: &Leader,
     name: &str,
     is_due: impl Fn(&Head) -> bool,
     may_go: impl Fn(&Head) -> bool,
-) -> Result<bool, Broken> {
+) -> Result<Dropped, Broken> {
+    let mut dropped = Dropped::default();
     let reading = {
         let state = leader.state();
         let span = |head: &Head| Span::new(event(name, head.first.number), event(name, head.end.number));
         let head = state.streams.head(name).filter(|head| is_due(head));
         head.map(|head| state.gate.read(span(head), TRIMMED_ROWS.get()))
     };
-    let Some(reading) = reading else { return Ok(false) };
+    let Some(reading) = reading else { return Ok(dropped) };
     let (health, page) = (&leader.term.health, reading.page().await?);
     health.parsed(page.rows.first())?;
     {
@@ -299,51 +370,15 @@ pub(crate) async fn drop_oldest(
             }
             let offset = health.decode::<StoredEvent>(&value)?.end_offset;
             head.first = Place { number: number.saturating_add(1), offset };
-            writes.push((row, None));
+            writes.push((row.clone(), None));
+            dropped.events.push((row, value));
         }
         host::reached("a stream is trimmed");
+        dropped.is_due = is_due(&head);
         store(leader, &mut state, name, head, writes);
     }
     leader.write(Vec::new()).await;
-    Ok(true)
-}
-
-/// Answers a reader with the events from a number on, or from the oldest.
-pub(crate) fn read(leader: &Arc<Leader>, name: String, from: Option<u64>, waits: bool, responder: Responder) {
-    if Subject::of(&name).is_some() {
-        let reason = format_args!("`{name}` is a feed of changes, which a program reads with `changes`");
-        return Reply::Failed(Error::invalid(reason)).send(responder);
-    }
-    let (reading, is_declared) = (Arc::clone(leader), leader.node.stream(&name).is_some());
-    let find = move |state: &State, _: &Cached<'_>| match state.streams.head(&name) {
-        None if !is_declared => {
-            let cause = Error::invalid(format_args!("there is no stream `{name}`"));
-            Ok(Some(Found::Now(Reply::Retry { leader: None, cause })))
-        }
-        head => Ok(events(
-            state,
-            &name,
-            head.map_or((0, 0), |head| (head.first.number, head.end.number)),
-            from,
-            waits,
-        )),
-    };
-    let none =
-        Reply::done(&Entries { from: Position { log: 0, number: from.unwrap_or(0) }, values: Vec::new() });
-    leader.spawn(
-        async move { reads::await_rows(&reading, &reading.stream_changed, find, none, responder).await },
-    );
-}
-
-fn events(state: &State, name: &str, (first, end): (u64, u64), from: Option<u64>, waits: bool) -> Ready {
-    let number = from.unwrap_or(first);
-    if number < first || number > end {
-        return Some(Found::Now(Reply::Failed(Error::Gap { first })));
-    }
-    let count = (end - number).min(BATCH_EVENTS.get() as u64);
-    let reply = move |values| Reply::done(&Entries { from: Position { log: 0, number }, values });
-    let span = Span::new(event(name, number), event(name, number + count));
-    (count > 0 || !waits || from.is_none()).then(|| Found::dense(state, span, count, reply))
+    Ok(dropped)
 }
 
 /// Forgets the position of a consumer that this build does not have.
@@ -365,6 +400,7 @@ pub(crate) fn remove_consumer(leader: &Leader, stream: &str, name: &str, respond
     if was_there {
         if let Some(feed) = &mut head.feed {
             feed.scans.remove(name);
+            feed.deferred.remove(name);
         }
         store(leader, &mut state, stream, head, Vec::new());
     }
@@ -373,4 +409,6 @@ pub(crate) fn remove_consumer(leader: &Leader, stream: &str, name: &str, respond
 
 pub(crate) const BATCH_EVENTS: Limit = Limit::new("events of a batch", 256, 1);
 const TRIMMED_ROWS: Limit = Limit::new("events that are dropped at once", 1_024, 1);
+/// How fast positions are stored at most.
+const CONSUMERS_PER_MS: u64 = 5;
 const STALLED: Duration = Duration::from_secs(30);

@@ -2,7 +2,9 @@
 
 pub(crate) mod consumer;
 pub(crate) mod leader;
+pub(crate) mod readers;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -66,6 +68,8 @@ pub(crate) struct Declared {
     /// How long a feed of changes keeps its events.
     pub(crate) keep: Option<Duration>,
     pub(crate) consumers: Vec<(String, Consume)>,
+    /// The consumers of a feed that handle `complete`.
+    pub(crate) mirrors: BTreeSet<String>,
     /// Why bytes are no event of the stream.
     pub(crate) check: fn(&[u8]) -> Result<(), String>,
 }
@@ -90,7 +94,15 @@ impl Delivery {
 impl Declared {
     pub(crate) fn new(check: fn(&[u8]) -> Result<(), String>) -> Self {
         let when_full = WhenFull::default();
-        Self { limit_bytes: None, when_full, timeout: TIMEOUT, keep: None, consumers: Vec::new(), check }
+        Self {
+            limit_bytes: None,
+            when_full,
+            timeout: TIMEOUT,
+            keep: None,
+            consumers: Vec::new(),
+            mirrors: BTreeSet::new(),
+            check,
+        }
     }
 
     fn limit_bytes(&self, term: &shards::Leadership) -> u64 {
@@ -98,8 +110,20 @@ impl Declared {
     }
 
     pub(crate) fn check_consumers(&self) -> Result<(), SpawnError> {
-        SpawnError::check_names(self.consumers.iter().map(|(name, _)| name.as_str()))
+        check_consumers(&self.consumers)
     }
+
+    /// Whether this is a consumer of a feed that must not go on after a gap.
+    pub(crate) fn stops_at_gaps(&self, consumer: &str) -> bool {
+        !self.mirrors.contains(consumer) && self.consumers.iter().any(|(name, _)| name == consumer)
+    }
+}
+
+pub(crate) fn check_consumers<C>(consumers: &[(String, C)]) -> Result<(), SpawnError> {
+    if consumers.len() > CONSUMERS_MAX {
+        return Err(SpawnError::TooManyConsumers { count: consumers.len(), max: CONSUMERS_MAX });
+    }
+    SpawnError::check_names(consumers.iter().map(|(name, _)| name.as_str()))
 }
 
 type Consume =
@@ -134,7 +158,7 @@ impl<E: DeserializeOwned + 'static> Stream<E> {
         self
     }
 
-    /// Adds a consumer, which gets every committed event at least once. A new one begins at the oldest event.
+    /// Adds a consumer, which gets every committed event at least once. A new one begins at the oldest event. A stream has up to 1,000.
     ///
     /// It runs on the leader of each shard, with one batch of up to 256 events at a time. `Ok` stores its position. After an error
     /// or a panic the events are retried in smaller batches, until one event is left that an operator can
@@ -173,6 +197,8 @@ impl<E> fmt::Debug for Stream<E> {
     }
 }
 
+/// Each turn that emits writes the positions of all.
+const CONSUMERS_MAX: usize = 1_000;
 const LIMIT_BYTES: u64 = 16 << 20;
 /// It does not fall with a split, because both halves keep all earlier events.
 const GROWING_LIMIT_BYTES: u64 = 128 << 20;

@@ -38,6 +38,8 @@ struct Lock {
     turn: Prepared,
     stage: Stage,
     bytes: usize,
+    /// Those of its index entries that `bytes` leaves out.
+    index_bytes: usize,
     since: Instant,
     /// A task is asking the home.
     is_resolving: bool,
@@ -71,7 +73,8 @@ impl Locks {
         outcome: Option<oneshot::Sender<bool>>,
     ) {
         self.bytes += bytes;
-        let lock = Lock { turn, stage, bytes, since: Instant::now(), is_resolving: false, outcome };
+        let lock =
+            Lock { turn, stage, bytes, index_bytes: 0, since: Instant::now(), is_resolving: false, outcome };
         self.bytes -= self.by_key.insert(key, lock).map_or(0, |replaced| replaced.bytes);
     }
 
@@ -107,6 +110,10 @@ impl Locks {
     /// The size of the turn that an attempt has run on a key.
     pub(super) fn bytes_of(&mut self, key: &Key, attempt: u64) -> Option<usize> {
         self.held(key, attempt).map(|lock| lock.bytes)
+    }
+
+    pub(super) fn index_bytes_of(&self, key: &Key) -> usize {
+        self.by_key.get(key).map_or(0, |lock| lock.index_bytes)
     }
 
     pub(crate) fn any_prepared(&self) -> Option<&Key> {
@@ -174,7 +181,7 @@ pub(crate) fn lock(
     state: &mut State,
     key: &Key,
     turn: (Attempt, TurnRecord),
-    bytes: usize,
+    (bytes, index_bytes): (usize, usize),
 ) -> oneshot::Receiver<bool> {
     assert!(
         !state.locks.contains(key) || !leader.term.keeps(Rule::RelockPrepared),
@@ -183,6 +190,7 @@ pub(crate) fn lock(
     let ((attempt, record), (sender, outcome)) = (turn, oneshot::channel());
     let turn = Prepared { attempt, generation: leader.term.generation, record };
     state.locks.insert(key.clone(), turn, (Stage::Ran, bytes), Some(sender));
+    state.locks.by_key.get_mut(key).expect("it was just inserted").index_bytes = index_bytes;
     leader.has_locks.notify_one();
     outcome
 }

@@ -3,6 +3,7 @@
 
 use keyed::Key;
 use shards::Unread;
+use shards::rows::size;
 
 use crate::changes;
 use crate::changes::turn::{Before, Outcome};
@@ -50,7 +51,7 @@ impl TurnRecord {
                     replaced.entries = Entries::read(cached, key)?;
                 }
                 if !is_new {
-                    replaced.before = Before::read(state, cached, key, &self.writes)?;
+                    replaced.before = Before::read(state, cached, key)?;
                 }
             }
             StateFate::Deleted => replaced.entries = Entries::read(cached, key)?,
@@ -110,11 +111,18 @@ impl TurnRecord {
 }
 
 impl Planned<'_> {
-    /// The size of its writes. 0 if the turn has changed nothing.
+    /// The size that counts towards the limit of a turn. 0 if the turn has changed nothing.
+    ///
+    /// The changes in its feeds never count. Index entries and the heads of streams count beyond [`ADDED_BYTES_MAX`].
     pub(super) fn bytes(&self) -> usize {
-        let Self { record, outgoing, emitted, indexed, .. } = self;
-        let all = [&record.writes, &record.items.writes, &outgoing.writes, &emitted.writes, &indexed.writes];
-        all.into_iter().map(|writes| shards::rows::size(writes)).sum()
+        let Self { record, outgoing, emitted, .. } = self;
+        let own = [&record.writes, &record.items.writes, &outgoing.writes, &emitted.events];
+        let added = self.index_bytes() + size(&emitted.head_writes);
+        own.into_iter().map(|writes| size(writes)).sum::<usize>() + added.saturating_sub(ADDED_BYTES_MAX)
+    }
+
+    pub(super) fn index_bytes(&self) -> usize {
+        size(&self.indexed.writes)
     }
 
     /// Updates what the leader derives from the rows, and adds the writes and what must follow their commit.
@@ -145,3 +153,6 @@ impl Planned<'_> {
         releases.extend(forwards);
     }
 }
+
+/// What the store may add to an entry for free. With a turn and its field names, that still fits into a message of the mesh.
+pub(crate) const ADDED_BYTES_MAX: usize = 512 << 10;

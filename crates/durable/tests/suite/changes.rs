@@ -16,15 +16,15 @@ use sim::SECOND;
 use super::builds::{Build, Site, on_build, shards};
 use super::one_seed::in_a_world;
 
-const NOTES: Server<Note> = Server::named("notes");
+pub(super) const NOTES: Server<Note> = Server::named("notes");
 const TAGS: Field<Map<String, u32>> = field!(NOTES, tags);
 const HISTORY: Field<Log<u32>> = field!(NOTES, history);
-const CHANGES: Changes<Note> = NOTES.changes();
-const FEED: &str = "notes/changes";
+pub(super) const CHANGES: Changes<Note> = NOTES.changes();
+pub(super) const FEED: &str = "notes/changes";
 
 #[derive(Default, Serialize, Deserialize, Wire)]
 #[wire(tag = "note", version = 2)]
-struct Note {
+pub(super) struct Note {
     text: String,
     tags: Map<String, u32>,
     spare: Map<String, u32>,
@@ -43,7 +43,7 @@ enum Edit {
 
 #[durable::macros::server]
 impl Note {
-    async fn write(&mut self, text: String) -> Result<(), String> {
+    pub(super) async fn write(&mut self, text: String) -> Result<(), String> {
         self.text = text;
         if self.text == "invalid" { Err("it is invalid".to_owned()) } else { Ok(()) }
     }
@@ -69,18 +69,18 @@ impl Note {
 
 /// A consumer's outside service, which survives the nodes. It rejects the text `poison`.
 #[derive(Clone, Default)]
-struct Warehouse {
+pub(super) struct Warehouse {
     batches: Arc<Mutex<Vec<ChangeBatch<Note>>>>,
-    is_down: Arc<AtomicBool>,
+    pub(super) is_down: Arc<AtomicBool>,
 }
 
 impl Warehouse {
-    fn build(&self, configure: fn(Feed<Note>) -> Feed<Note>) -> Build {
+    pub(super) fn build(&self, configure: fn(Feed<Note>) -> Feed<Note>) -> Build {
         let warehouse = self.clone();
         Arc::new(move |app| {
             let warehouse = warehouse.clone();
             let feed =
-                Feed::new().consumer("warehouse", move |batch| std::future::ready(warehouse.take(batch)));
+                Feed::new().mirror("warehouse", move |batch| std::future::ready(warehouse.take(batch)));
             CHANGES.declare(&app.member, configure(feed))?;
             TAGS.changes().declare(&app.member, Feed::new())?;
             HISTORY.changes().declare(&app.member, Feed::new())?;
@@ -88,7 +88,7 @@ impl Warehouse {
         })
     }
 
-    fn take(&self, batch: ChangeBatch<Note>) -> Result<(), &'static str> {
+    pub(super) fn take(&self, batch: ChangeBatch<Note>) -> Result<(), &'static str> {
         let is_poison =
             batch.changes.iter().flat_map(|change| &change.value).any(|note| note.text == "poison");
         if is_poison || self.is_down.load(Ordering::Relaxed) {
@@ -112,7 +112,7 @@ impl Warehouse {
     }
 
     /// What a mirror by the guide's two rules has, as `key=text`.
-    fn mirror(&self) -> String {
+    pub(super) fn mirror(&self) -> String {
         let batches = self.batches.lock().unwrap();
         let floor = batches.iter().filter_map(|batch| batch.complete).max().expect("a scan is complete");
         let mut changes = Vec::from_iter(batches.iter().flat_map(|batch| &batch.changes));
@@ -123,8 +123,12 @@ impl Warehouse {
         Vec::from_iter(shown).join(" ")
     }
 
+    pub(super) fn is_complete(&self) -> bool {
+        self.batches.lock().unwrap().iter().any(|batch| batch.complete.is_some())
+    }
+
     /// Whether a batch since the last call has reported a gap.
-    fn take_gap(&self) -> bool {
+    pub(super) fn take_gap(&self) -> bool {
         let mut has_gap = false;
         for batch in self.batches.lock().unwrap().iter_mut() {
             has_gap |= std::mem::take(&mut batch.has_gap);
@@ -133,7 +137,7 @@ impl Warehouse {
     }
 }
 
-fn kind() -> Kind<Note> {
+pub(super) fn kind() -> Kind<Note> {
     Kind::default().upgrade::<OldNote>()
 }
 
@@ -156,7 +160,7 @@ where
 }
 
 /// Writes `key=text`, or deletes `key`, for each word. Then consumers get a second.
-async fn write(site: &Site, words: &str) {
+pub(super) async fn write(site: &Site, words: &str) {
     let words = words.to_owned();
     let write_all = async move |store: Store| {
         for word in words.split_whitespace() {
@@ -171,7 +175,7 @@ async fn write(site: &Site, words: &str) {
 }
 
 /// Lets a warehouse catch up as an outside reader, and returns its cursor.
-async fn read(site: &Site, warehouse: &Warehouse, cursor: Option<String>) -> Option<String> {
+pub(super) async fn read(site: &Site, warehouse: &Warehouse, cursor: Option<String>) -> Option<String> {
     let warehouse = warehouse.clone();
     let read_all = async move |store: Store| {
         let mut reader = cursor.iter().fold(store.get(CHANGES), |reader, cursor| reader.after(cursor));
@@ -453,7 +457,7 @@ fn a_state_that_fits_a_turn_without_a_feed_fits_with_one() {
 }
 
 #[test]
-fn large_turns_share_their_backfill_report_their_removals_and_hold_up_no_other_feed() {
+fn large_turns_keep_each_state_report_their_removals_and_hold_up_no_other_feed() {
     on_warehouse(
         |feed| feed,
         |site, warehouse| async move {
@@ -474,7 +478,7 @@ fn large_turns_share_their_backfill_report_their_removals_and_hold_up_no_other_f
             })
             .await;
             site.world.run_for(SECOND).await;
-            assert!(warehouse.history("a").len() < 30, "{}", warehouse.history("a").len());
+            assert_eq!(warehouse.history("a").len(), 42);
             Ok(())
         },
     );
@@ -495,7 +499,8 @@ fn an_expired_key_is_a_change_and_its_old_states_leave_the_feed() {
         async move {
             site.world.run_for(SECOND).await;
             write(&site, "a=secret").await;
-            let has_secret = async || site.backup().await.0.windows(6).any(|bytes| bytes == b"secret");
+            let has_secret =
+                async || site.with(async |store| store.catalog().await.unwrap().streams[0].events > 0).await;
             site.world.run_for(50 * SECOND).await;
             assert_eq!(
                 Vec::from_iter(warehouse.history("a").into_iter().map(|it| it.1)),

@@ -1,6 +1,7 @@
 //! Durable servers on a fixed list of members, in the simulation.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod backlogs;
 mod backups;
 mod builds;
 mod calls;
@@ -11,6 +12,7 @@ mod collections;
 mod crashes;
 mod declared;
 mod deletion;
+mod erased;
 mod evolution;
 mod exports;
 mod failing;
@@ -50,6 +52,7 @@ mod values;
 mod variants;
 mod versions;
 mod wake_ups;
+mod ways_back;
 
 impl notebook::App {
     /// The umbrella's tests have another kind of node.

@@ -193,7 +193,8 @@ fn events_after_a_split_have_new_ids() {
             fill(&store).await;
             let (mut events, mut last) = (store.events::<u32>(NOTES), BTreeMap::new());
             while let Some(event) = events.next_stored().await.unwrap() {
-                let serial: u64 = event.id.rsplit_once('#').unwrap().1.parse().unwrap();
+                // The upper half is random in each term, and would hide a number that is used again.
+                let serial = event.id.rsplit_once('#').unwrap().1.parse::<u64>().unwrap() % (1 << 32);
                 if last.insert(event.key, serial) >= Some(serial) {
                     return false;
                 }

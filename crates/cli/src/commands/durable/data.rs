@@ -62,7 +62,7 @@ pub(super) enum Data {
         /// The event's id, which `clusterluck doctor` shows
         event: String,
     },
-    /// Let the consumer of a feed of changes get all keys again, for example after its mirror was lost
+    /// Let the consumer of a feed of changes get all keys again, for example after its mirror was lost or it has stopped at a gap
     Rescan {
         /// The feed, such as `invoices/changes`
         feed: String,

@@ -63,7 +63,7 @@ fn app(warehouse: Arc<Warehouse>) -> App {
         std::future::ready(if is_down { Err("it is down") } else { Ok(()) })
     };
     let app = App::new().shards(1).server(INVOICES).changes(LINE_CHANGES);
-    app.changes_with(INVOICE_CHANGES, Feed::new().consumer("warehouse", upsert))
+    app.changes_with(INVOICE_CHANGES, Feed::new().mirror("warehouse", upsert))
 }
 
 /// The lines of `saved.txt` are the cursors of both feeds after the first two charges, and the highest version.

@@ -13,6 +13,7 @@
 //! | `U`, `V` | `streams` |
 //! | `L` | `changes`: what a turn has left for the background |
 //! | `P`, `Q` | `transactions`: prepared turns and decisions |
+//! | `t` | `terms`: the leaders that have answered a reader |
 //! | `X` shard time, key of a row | this module: the index of [`Expiring`] rows, without values |
 //!
 //! Numbers in keys are big-endian. A key that is followed by other fields has a two-byte length prefix.
@@ -23,6 +24,7 @@ pub(crate) mod indexes;
 pub(crate) mod messages;
 pub(crate) mod reminders;
 pub(crate) mod streams;
+pub(crate) mod terms;
 pub(crate) mod transactions;
 pub(crate) mod turns;
 
@@ -87,6 +89,7 @@ rows! {
     Mark = b'W',
     Expiry = b'X',
     Tombstone = b'Z',
+    Term = b't',
 }
 
 /// A value that is deleted at a shard time; a state, its kind's `delete_after` later. Any such row can also be read as an `Expiring<()>`.

@@ -60,8 +60,14 @@ impl Head {
     /// Reverses [`write`](Self::write).
     pub(crate) fn read(value: &[u8]) -> Option<Self> {
         let (head, trailer): (Self, _) = postcard::take_from_bytes(value).ok()?;
-        let feed = if trailer.is_empty() { None } else { Some(postcard::from_bytes(trailer).ok()?) };
-        Some(Self { feed, ..head })
+        if trailer.is_empty() {
+            return Some(head);
+        }
+        let (mut feed, deferred): (StoredFeed, _) = postcard::take_from_bytes(trailer).ok()?;
+        if !deferred.is_empty() {
+            feed.deferred = postcard::from_bytes(deferred).ok()?;
+        }
+        Some(Self { feed: Some(feed), ..head })
     }
 
     /// That of any other stream is off.
@@ -85,6 +91,25 @@ impl Head {
             || self.feed().scans.get(consumer).is_some_and(|scan| scan.stage.has_work())
     }
 
+    /// Whether the consumer of a feed has missed changes, and has yet to learn it.
+    pub(crate) fn has_gap(&self, consumer: &str) -> bool {
+        self.consumers.get(consumer).is_some_and(|consumer| consumer.next < self.first)
+            || self.feed().scans.get(consumer).is_some_and(|scan| scan.has_gap)
+    }
+
+    /// Lets the consumer of a feed go on after its gap. A scan must follow.
+    pub(crate) fn close_gap(&mut self, name: &str) {
+        // At the oldest change of a full feed, it would miss the next one.
+        if let Some(consumer) = self.consumers.get_mut(name).filter(|consumer| consumer.next < self.first) {
+            consumer.missed =
+                consumer.missed.saturating_add(self.end.number.saturating_sub(consumer.next.number));
+            consumer.next = self.end;
+        }
+        if let Some(scan) = self.feed_mut().scans.get_mut(name) {
+            scan.has_gap = false;
+        }
+    }
+
     /// Gives a change the next version, and returns its row.
     pub(crate) fn append_change(&mut self, stream: &str, key: &Key, change: &StoredChange) -> Write {
         let feed = self.feed_mut();
@@ -104,7 +129,8 @@ impl Head {
 
     pub(crate) fn write(&self, stream: &str) -> Write {
         let value = match &self.feed {
-            Some(feed) => encode(&(self, feed)),
+            Some(feed) if feed.deferred.is_empty() => encode(&(self, feed)),
+            Some(feed) => encode(&(self, feed, &feed.deferred)),
             None => encode(self),
         };
         ([Row::StreamHead.prefix(), stream.as_bytes()].concat().into(), Some(value))
