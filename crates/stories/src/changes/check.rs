@@ -102,5 +102,14 @@ impl Mirror {
     }
 }
 
+/// Whether a feed is within the limit of its shards, apart from the turns that they have yet to make room for.
+pub fn check_backlog(bytes: u64, limit_bytes: u64, shards: u64) -> Result<(), String> {
+    let allowed = shards * (limit_bytes + BURST_BYTES);
+    if bytes > allowed { Err(format!("it has {bytes} bytes, and {allowed} are allowed")) } else { Ok(()) }
+}
+
+/// The largest turns of all callers at once.
+const BURST_BYTES: u64 = 24 << 10;
+
 /// Only turns that fail write it.
 pub const ROLLED_BACK: u64 = u64::MAX;

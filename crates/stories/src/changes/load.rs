@@ -10,7 +10,7 @@ use clusterluck::netkernel::host::time_of_day;
 use clusterluck::sim::{self, SECOND, World};
 use futures_util::future::{join, join_all};
 
-use super::check::{Batch, Change, Contents, Mirror};
+use super::check::{Batch, Change, Contents, Mirror, check_backlog};
 use super::service::{self, Build, CONSUMERS, DRAFTS, Edit, FOLDERS, FolderMethods, ROW_FEEDS, STATE_FEEDS};
 use crate::harness::{HEALING, back_up};
 
@@ -21,6 +21,9 @@ pub(super) struct Load {
     /// Half of the seeds have an archive.
     pub(super) objects: Option<MemoryObjects>,
     pub(super) feed_bytes: u64,
+    /// The most rows of an edit.
+    edit_rows: u64,
+    has_hot_key: bool,
     shared: Arc<Mutex<Shared>>,
 }
 
@@ -41,6 +44,8 @@ struct Shared {
     constant: BTreeMap<String, Contents>,
     /// By the feed of states, the keys and ids of the acknowledged edits.
     acknowledged: BTreeMap<String, BTreeSet<(String, u64)>>,
+    /// The first feed that was far beyond its limit.
+    overgrown: Option<String>,
     last_id: u64,
 }
 
@@ -57,7 +62,12 @@ impl Load {
     pub(super) fn new(world: &World) -> Self {
         let objects = (world.seed() / 2 % 2 == 1).then(MemoryObjects::default);
         let feed_bytes = if world.random().one_in(2) { 400 } else { 1 << 20 };
-        Self { world: world.clone(), objects, feed_bytes, shared: Arc::default() }
+        let edit_rows = if world.random().one_in(3) { 40 } else { 5 };
+        if world.random().one_in(2) {
+            world.set_limit("bytes of a turn with its changes", 600);
+        }
+        let has_hot_key = world.random().one_in(3);
+        Self { world: world.clone(), objects, feed_bytes, edit_rows, has_hot_key, shared: Arc::default() }
     }
 
     pub(super) fn begin_storm(&self) {
@@ -125,10 +135,33 @@ impl Load {
                 }
                 _ => one.edit(id, self.edits()).await.map_or(0, |reply| usize::from(reply.is_ok())),
             };
-            // With shrunk limits most turns are large, and their changes may merge.
-            if self.world.seed().is_multiple_of(2) {
-                let edited = keys.into_iter().take(edited).map(|key| (key, id));
-                self.shared().acknowledged.entry(kind.changes().name()).or_default().extend(edited);
+            let edited = keys.into_iter().take(edited).map(|key| (key, id));
+            self.shared().acknowledged.entry(kind.changes().name()).or_default().extend(edited);
+        }
+    }
+
+    /// Changes one key faster than the consumers take its changes.
+    pub(super) async fn heat(self, store: Caller) {
+        while self.has_hot_key
+            && let Some(id) = self.next_id(40).await
+        {
+            let _any_outcome =
+                store.get(FOLDERS).key("hot").edit(id, vec![Edit::Insert(0, 2), Edit::Pad(300)]).await;
+        }
+    }
+
+    pub(super) async fn watch_backlog(self, store: Arc<Store>) {
+        loop {
+            self.world.run_for(SECOND / 2).await;
+            let Some(status) = store.status() else { continue };
+            // A build without the feed knows no limit.
+            let node = Machine::current().expect("it runs on a node").name();
+            for feed in status.streams.iter().filter(|_| self.build_of(&node) != Some(Build::WithoutFeeds)) {
+                if let Err(error) =
+                    check_backlog(feed.bytes, self.feed_bytes, status.shards.len().max(1) as u64)
+                {
+                    self.shared().overgrown.get_or_insert(format!("`{}` on {node}: {error}", feed.name));
+                }
             }
         }
     }
@@ -138,11 +171,11 @@ impl Load {
         let count = 1 + random.below(3);
         let edit = |_| match random.below(15) {
             0 => Edit::Pad(if random.one_in(2) { 0 } else { 600 }),
-            1..=5 => Edit::Insert(random.below(8), 1 + random.below(5)),
+            1..=5 => Edit::Insert(random.below(8), 1 + random.below(self.edit_rows)),
             6 | 7 => Edit::Remove(random.below(8)),
             8 => Edit::Clear,
             9 => Edit::Swap,
-            10..=12 => Edit::Push(1 + random.below(4)),
+            10..=12 => Edit::Push(1 + random.below(self.edit_rows)),
             13 => Edit::KeepLast(random.below(4)),
             _ => Edit::Fail,
         };
@@ -250,7 +283,25 @@ impl Load {
     }
 
     pub(super) async fn audit(self, store: Caller) -> sim::Result {
-        self.await_equality(&store, false).await
+        self.await_equality(&store, false).await?;
+        self.shared().overgrown.take().map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Edits some keys in a calm store. If that `was_put_back` from a snapshot, its operator rescans the consumers.
+    pub(super) async fn change_and_audit(self, store: Caller, was_put_back: bool) -> sim::Result {
+        for _ in 0..4 {
+            let id = self.next_id(1).await.unwrap_or_else(|| self.shared().last_id);
+            let key = self.world.random().below(2 * KEYS).to_string();
+            let _it_may_refuse = store.get(FOLDERS).key(key).edit(id, self.edits()).await?;
+        }
+        if was_put_back {
+            for feed in STATE_FEEDS.map(Changes::name).iter().chain(&ROW_FEEDS.map(Changes::name)) {
+                for consumer in CONSUMERS {
+                    store.rescan(feed, consumer).await?;
+                }
+            }
+        }
+        self.await_equality(&store, true).await
     }
 
     async fn await_equality(&self, store: &Caller, reads: bool) -> sim::Result {

@@ -1,10 +1,12 @@
 //! Feeds of changes under a nemesis. Mirrors that follow the guide's two rules must end equal to the store, and then equal to a store
-//! that is restored from an earlier point.
+//! that is restored from an earlier point, and to a cold copy of that one. No feed may grow beyond its limit.
 //!
 //! Keys change by calls, transactions, deletions, expiry and put-backs. One consumer is there from the start, one joins late, and
-//! an outside reader restarts from its cursor. Some nodes restart with a build that has no feed.
+//! an outside reader restarts from its cursor. Some nodes restart with a build that has no feed. Seeds differ in the size of their
+//! turns, and in whether a key is hot.
 
 pub mod check;
+mod cold_copy;
 mod load;
 mod service;
 
@@ -17,6 +19,7 @@ use clusterluck::durable::{self, Member, MemoryObjects, Settings, Store};
 use clusterluck::netkernel::{Address, Config, Insecure, Kernel, Net, NodeId};
 use clusterluck::sim::{self, SECOND, World};
 
+use self::cold_copy::ColdCopy;
 use self::load::Load;
 use self::service::Build;
 use crate::harness::{COMPARED, Plan, Stage, Story, open};
@@ -31,6 +34,8 @@ pub const STORY: Story = Story {
         "a consumer of a feed falls into a gap",
         "a build without a feed turns it off",
         "changes are added in the background",
+        "changes commit ahead of their turn",
+        "a reader has seen writes that are lost",
         "a feed has lost changes with its shard",
     ],
     storm: Duration::from_secs(8),
@@ -48,6 +53,9 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
     stage.everywhere(&load, Load::change);
     stage.on_the_client(&load, Load::back_up);
     stage.on_the_client(&load, Load::read);
+    stage.on_the_client(&load, Load::heat);
+    let watcher = load.clone();
+    stage.nodes.each(move |store| watcher.clone().watch_backlog(store));
     let repairer = load.clone();
     stage.nodes.each(move |store| repairer.clone().put_back(store));
     load.begin_storm();
@@ -65,25 +73,29 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
     // The mirrors now have changes that the restored store has never had.
     load.stop_reading();
     let restorer = load.clone();
-    let restored = world.start(1, move |machine| restore(machine, restorer.clone())).await?;
-    let audit = async move |opened: Arc<(Member, Store)>| {
-        let (member, store) = &*opened;
-        let audited = load.audit_restored(durable::Caller::clone(store)).await;
-        member.shutdown(Duration::ZERO).await;
-        audited
-    };
-    restored.on(&restored.names()[0], audit).await?.map_err(|error| format!("after a restore: {error}"))?;
+    let copy = ColdCopy::default();
+    let shared = copy.clone();
+    let restored = world.start(1, move |machine| restore(machine, restorer.clone(), shared.clone())).await?;
+    let auditor = load.clone();
+    let audit = async move |opened: Opened| auditor.audit_restored(durable::Caller::clone(&opened.1)).await;
+    let name = &restored.names()[0];
+    restored.on(name, audit).await?.map_err(|error| format!("after a restore: {error}"))?;
+    copy.go_back(&restored, &load).await.map_err(|error| format!("after a cold copy: {error}"))?;
+    restored.on(name, async |opened: Opened| opened.0.shutdown(Duration::ZERO).await).await?;
     Ok(stage)
 }
 
-/// Runs a store of its own, from any point of the archive or from a backup.
-async fn restore(machine: Machine, load: Load) -> sim::Result<(Member, Store)> {
+type Opened = Arc<(Member, Store)>;
+
+/// Runs a store of its own, from any point of the archive or from a backup. Later starts have its files, or their copy.
+async fn restore(machine: Machine, load: Load, copy: ColdCopy) -> sim::Result<(Member, Store)> {
     let config =
         Config::builder(machine.name().parse()?, Insecure).listen(Address::new(machine.name(), 7000)?);
     let kernel = Kernel::bind(config.transport(machine.transport()).build()?).await?;
     let me = kernel.local();
     let mut settings = Settings::default();
     let is_restored = match &load.objects {
+        _ if copy.prepare_disk()? => true,
         Some(objects) => restore_archive(&load.world, objects.copy(), &me.id).await,
         None => false,
     };
@@ -95,6 +107,7 @@ async fn restore(machine: Machine, load: Load) -> sim::Result<(Member, Store)> {
     service::declare_on(&member, &load)?;
     let store = member.open(settings).await?;
     store.ready(30 * SECOND).await?;
+    store.make_writable().await?;
     Ok((member, store))
 }
 

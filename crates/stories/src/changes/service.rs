@@ -133,7 +133,7 @@ fn feed<T: 'static>(load: &Load, build: Build, changes: Changes<T>, convert: fn(
     let count = if build == Build::Late { 2 } else { 1 };
     for consumer in &CONSUMERS[..count] {
         let load = load.clone();
-        feed = feed.consumer(consumer, move |batch| {
+        feed = feed.mirror(consumer, move |batch| {
             load.clone().consume((changes.name(), consumer), to_batch(batch, convert))
         });
     }

@@ -67,3 +67,9 @@ fn the_checker_finds_an_early_end_of_a_scan_and_a_turn_that_was_rolled_back() {
     let rolled_back = batch(&[("a", 1, Change::Row(0, Some(ROLLED_BACK)))], None);
     assert!(mirror([rolled_back], &store()).broken().unwrap().contains("rolled back"));
 }
+
+#[test]
+fn the_checker_finds_a_feed_that_outgrows_its_limit() {
+    assert!(stories::changes::check::check_backlog(1_000, 400, 2).is_ok());
+    assert!(stories::changes::check::check_backlog(100_000, 400, 2).is_err());
+}
