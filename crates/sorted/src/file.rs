@@ -18,6 +18,7 @@ pub struct SortedFile {
     folder: Folder,
     id: u64,
     size: u64,
+    used_bytes: u64,
     footer: Footer,
     top: OnceLock<Arc<Block>>,
 }
@@ -38,7 +39,8 @@ pub(crate) enum Value {
 
 impl SortedFile {
     pub(crate) fn new(folder: Folder, id: u64, size: u64, footer: Footer) -> Self {
-        Self { folder, id, size, footer, top: OnceLock::new() }
+        let used_bytes = storage::used_bytes(&folder.path_of(id)).unwrap_or(0);
+        Self { folder, id, size, used_bytes, footer, top: OnceLock::new() }
     }
 
     pub(crate) fn open(folder: Folder, id: u64) -> Result<Self, Error> {
@@ -62,6 +64,12 @@ impl SortedFile {
     #[must_use]
     pub fn size(&self) -> u64 {
         self.size
+    }
+
+    /// The space that its blocks take. It is at least its length, because some file systems count new blocks only later.
+    #[must_use]
+    pub fn used_bytes(&self) -> u64 {
+        self.used_bytes.max(self.size)
     }
 
     /// The number of its rows and tombstones.

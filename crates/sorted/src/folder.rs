@@ -64,7 +64,7 @@ impl Folder {
     #[must_use]
     pub fn new(path: &Path, limits: Limits) -> Self {
         Self(Arc::new(Shared {
-            path: path.to_owned(),
+            path: storage::absolute(path),
             limits,
             descriptors: Recent::new(limits.open_files),
             indexes: Recent::new(limits.cache_bytes / 2),
@@ -103,6 +103,22 @@ impl Folder {
     /// [`Error::File`]. A power loss may remove any file that was finished since the last sync.
     pub fn sync(&self) -> Result<(), Error> {
         Ok(self.opening(|| storage::sync_dir(&self.0.path))?)
+    }
+
+    /// Whether a file of this size can be allocated now. That also shows a quota, which the free space does not.
+    ///
+    /// It takes the space for a moment, under an id that no file has had.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::File`]. The file may remain, until [`remove_unlisted`](Self::remove_unlisted).
+    pub fn has_room(&self, id: u64, bytes: u64) -> Result<bool, Error> {
+        let allocated = self.opening(|| storage::allocate(&self.path_of(id), bytes));
+        self.remove(&[id])?;
+        match allocated {
+            Err(error) if storage::is_no_room(&error.source) => Ok(false),
+            allocated => Ok(allocated.map(|()| true)?),
+        }
     }
 
     /// Removes those of the files that nothing else refers to, such as a stack or a scan. The others stay in `files`.

@@ -1,6 +1,6 @@
 //! The error of a file operation.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
@@ -24,6 +24,12 @@ impl FileError {
     pub fn is_unreadable(&self) -> bool {
         self.attempt == "read" && self.source.raw_os_error() == Some(MEDIUM_ERROR)
     }
+}
+
+/// Whether a write has failed for lack of space: the volume is full, or a quota or a limit on the size of files is reached.
+#[must_use]
+pub fn is_no_room(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
 }
 
 /// For `map_err`.

@@ -5,20 +5,23 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{FileError, MEDIUM_ERROR, failed};
 use crate::file_system::{File, Open, current};
-use crate::files::fill;
+use crate::files::{discard, fill};
 
 /// Writes the next part of a file, and syncs it. The part at offset 0 creates the file, which must not exist yet.
 ///
-/// The file is not kept open. Its name survives a power loss only after [`sync_dir`].
+/// The file is not kept open, and has no blocks behind its end. Its name survives a power loss only after [`sync_dir`].
 ///
 /// # Errors
 ///
-/// [`FileError`]. The file may have any of the bytes, and a retry does not repair that: remove it.
+/// [`FileError`]. If the file cannot be opened, it is unchanged. After any other error it is removed, if the disk still allows it.
 pub fn write_part(path: &Path, offset: u64, bytes: &[u8]) -> Result<(), FileError> {
     let (attempt, mode) = if offset == 0 { ("create", Open::CreateNew) } else { ("open", Open::Write) };
     let file = current().open(path, mode).map_err(failed(attempt, path))?;
-    file.write_all_at(offset, bytes).map_err(failed("write", path))?;
-    file.sync().map_err(failed("synchronise", path))
+    file.write_all_at(offset, bytes)
+        .and_then(|()| file.trim())
+        .map_err(failed("write", path))
+        .and_then(|()| file.sync().map_err(failed("synchronise", path)))
+        .inspect_err(|_| discard(path))
 }
 
 /// Makes the names in a directory durable.

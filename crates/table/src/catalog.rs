@@ -7,7 +7,7 @@ mod creating;
 mod guard;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,6 +15,7 @@ use std::time::Duration;
 use genserver::{Locate, System};
 use netcore::host::{self, watch};
 use netcore::{CallError, NodeId, Refusal, Responder, Role};
+use storage::Directory;
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -35,7 +36,7 @@ pub(crate) type Synced = BTreeMap<NodeId, Result<(), CallError>>;
 /// One node's catalog.
 pub(crate) struct Catalog {
     pub(crate) system: System,
-    path: Option<PathBuf>,
+    folder: Option<Directory>,
     /// A definition is on disk before it appears here.
     pub(crate) definitions: watch::Sender<Definitions>,
     /// Whether the file has been read. It is locked while the file is in use.
@@ -51,10 +52,10 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    pub(crate) fn new(system: System, folder: Option<&Path>) -> Arc<Self> {
+    pub(crate) fn new(system: System, folder: Option<Directory>) -> Arc<Self> {
         Arc::new(Self {
             system,
-            path: folder.map(|folder| folder.join("catalog")),
+            folder,
             definitions: watch::Sender::default(),
             is_loaded: Arc::default(),
             has_synced: AtomicBool::new(false),
@@ -202,7 +203,8 @@ impl Catalog {
 
     async fn store(&self, call: CatalogCall, is_guarded: bool) -> Result<(), StoreError> {
         let mut is_loaded = Arc::clone(&self.is_loaded).lock_owned().await;
-        if let Some(path) = self.path.clone().filter(|_| !*is_loaded) {
+        if let Some(folder) = self.folder.as_ref().filter(|_| !*is_loaded) {
+            let path = folder.path().join(FILE);
             let stored = host::blocking(move || read(&path)).await.unwrap_or(Err(StoreError::Panicked))?;
             self.definitions.send_replace(stored);
             *is_loaded = true;
@@ -218,7 +220,7 @@ impl Catalog {
             return Ok(());
         }
         definitions.extend(later);
-        let Some(path) = self.path.clone() else {
+        let Some(folder) = self.folder.clone() else {
             self.definitions.send_replace(definitions);
             return Ok(());
         };
@@ -226,7 +228,8 @@ impl Catalog {
         let published = self.definitions.clone();
         let stored = host::blocking(move || {
             let previous = published.borrow().clone();
-            write_or_roll_back(&path, &previous, &definitions)?;
+            folder.create().map_err(failed)?;
+            write_or_roll_back(&folder.path().join(FILE), &previous, &definitions)?;
             published.send_replace(definitions);
             drop(is_loaded);
             Ok(())
@@ -236,12 +239,12 @@ impl Catalog {
 
     /// The names of all files in the folder of tables.
     async fn files(&self) -> Result<BTreeSet<String>, StoreError> {
-        let Some(folder) = self.path.as_deref().and_then(Path::parent).map(Path::to_owned) else {
+        let Some(folder) = self.folder.clone() else {
             return Ok(BTreeSet::new());
         };
         let listed = host::blocking(move || {
-            storage::create_dir_all(&folder).map_err(failed)?;
-            Ok(storage::list(&folder).map_err(failed)?.into_iter().collect())
+            folder.create().map_err(failed)?;
+            Ok(storage::list(folder.path()).map_err(failed)?.into_iter().collect())
         });
         listed.await.unwrap_or(Err(StoreError::Panicked))
     }
@@ -285,7 +288,6 @@ fn write_or_roll_back(path: &Path, previous: &Definitions, changed: &Definitions
 /// The format, the definitions, and a checksum of both.
 fn write(path: &Path, definitions: &Definitions) -> Result<(), StoreError> {
     let content = encode(&(FORMAT, definitions));
-    path.parent().map_or(Ok(()), storage::create_dir_all).map_err(failed)?;
     storage::replace(path, &[&content[..], &xxh3_64(&content).to_le_bytes()].concat()).map_err(failed)
 }
 
@@ -311,6 +313,7 @@ const FORMAT: u64 = 1;
 /// A peer may have to write its file first.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+const FILE: &str = "catalog";
 
 #[cfg(test)]
 mod tests {
@@ -347,7 +350,7 @@ mod tests {
 
     #[test]
     fn a_failed_change_is_not_in_the_file() {
-        let path = Path::new("/tables/catalog");
+        let path = Path::new("/catalog");
         let previous = people(0, 0, 3);
         for steps in 0.. {
             let disk = storage::sim::Disk::new(steps);

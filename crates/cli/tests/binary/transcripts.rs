@@ -117,7 +117,8 @@ pub(crate) async fn assert_transcripts(name: &str, steps: &[Step<'_>]) -> String
     let place = Place::new();
     std::fs::remove_file(place.cookie()).unwrap();
     let Some(ran) = run(&place, name, &script, TIMEOUT).await else { return String::new() };
-    let printed = ran.printed;
+    // The pages call the working directory `/srv`.
+    let printed = ran.printed.replace(place.path().canonicalize().unwrap().to_str().unwrap(), "/srv");
     if ran.has_timed_out {
         let begun = &shown[..printed.matches(MARK).count().div_ceil(2)];
         let last = begun.last().map_or("the start", |(command, _)| command);

@@ -62,7 +62,7 @@ fn write_or_roll_back(path: &Path, previous: &KeyRing, changed: &KeyRing) -> Res
 
 impl Keys {
     pub(crate) fn new(kernel: Kernel, ring: Option<KeyRing>, data_dir: Option<&Path>) -> Self {
-        let path = data_dir.map(|folder| folder.join(FILE));
+        let path = data_dir.map(|folder| storage::absolute(&folder.join(FILE)));
         Self(Arc::new(Held { kernel, ring: Mutex::new(ring), changing: Mutex::default(), path }))
     }
 

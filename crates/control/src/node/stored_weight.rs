@@ -15,7 +15,7 @@ pub(crate) struct StoredWeight(Option<PathBuf>);
 
 impl StoredWeight {
     pub(crate) fn new(data_dir: Option<&Path>) -> Self {
-        Self(data_dir.map(|folder| folder.join(FILE)))
+        Self(data_dir.map(|folder| storage::absolute(&folder.join(FILE))))
     }
 
     /// Undoes a drain that a crash has interrupted.

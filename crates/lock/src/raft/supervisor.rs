@@ -9,6 +9,7 @@ use std::time::Duration;
 use consensus::Reopening;
 use netcore::host::{self, Tasks};
 use netcore::{Net, NodeId};
+use storage::Directory;
 use tokio::time::timeout;
 
 use super::{Timing, Voter};
@@ -24,7 +25,7 @@ pub(crate) struct Supervisor {
 /// The arguments of each start of a voter.
 pub(crate) struct Settings {
     pub(crate) net: Arc<dyn Net>,
-    pub(crate) path: Option<PathBuf>,
+    pub(crate) file: Option<(Directory, PathBuf)>,
     pub(crate) voters: BTreeSet<NodeId>,
     pub(crate) timing: Timing,
     pub(crate) tasks: Tasks,
@@ -48,10 +49,10 @@ impl Supervisor {
 
     /// Starts a voter with tasks of its own, and makes it the current one.
     async fn open(&self, settings: &Settings) -> io::Result<(Arc<Voter>, Tasks)> {
-        let Settings { net, path, voters, timing, tasks } = settings;
+        let Settings { net, file, voters, timing, tasks } = settings;
         let (number, tasks) = (host::try_random()?, tasks.supervised());
         let voter =
-            Voter::start(Arc::clone(net), path.as_deref(), number, voters.clone(), *timing, &tasks).await?;
+            Voter::start(Arc::clone(net), file.clone(), number, voters.clone(), *timing, &tasks).await?;
         *self.voter.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&voter));
         Ok((voter, tasks))
     }

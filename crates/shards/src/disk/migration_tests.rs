@@ -11,7 +11,6 @@ use super::sorted_tests::{
 use super::tests::{FOLDER, found, open_as};
 use super::*;
 use crate::error::OpenError;
-use crate::format::VERSION;
 use crate::settings::Settings;
 use crate::status::Problem;
 
@@ -47,7 +46,7 @@ fn a_power_loss_at_any_point_of_the_migration_loses_nothing() {
     let _process = volume.mount().enter();
     old_folder(rows(0..4));
     assert_crashes_leave(&volume, &[&[0, 1, 2, 3]], || {
-        assert_eq!(open_as("a").unwrap().0.version(), VERSION);
+        assert_eq!(open_as("a").unwrap().0.version(), Settings::default().oldest_version());
     });
     assert_eq!(sorted_files().len(), 1);
 }

@@ -21,7 +21,7 @@ pub(super) fn value(number: u32) -> Bytes {
 }
 
 /// Logs and applies an entry that sets or deletes rows. Those from number 1,000 on have 64 kB.
-fn apply(machine: &Machine, numbers: impl IntoIterator<Item = u32>, is_set: bool) {
+pub(super) fn apply(machine: &Machine, numbers: impl IntoIterator<Item = u32>, is_set: bool) {
     let writes = numbers.into_iter().map(|number| (key(number), is_set.then(|| value(number))));
     apply_writes(machine, &Vec::from_iter(writes));
 }

@@ -16,8 +16,9 @@ pub(super) async fn run(node: Arc<Node>) -> Result<(), Broken> {
         node.disk.checkpoint_due().await;
         let (shards, disk) = (node.shards(), Arc::clone(&node.disk));
         let is_idle = shards.iter().all(|shard| !shard.machine.rows.has_changes());
+        let mut is_stored = true;
         if !is_idle {
-            health.blocking(move || disk.checkpoint()).await?;
+            is_stored = health.blocking(move || disk.checkpoint()).await?;
         } else if locked(&node.disk.seen).has_changed {
             health.blocking(move || disk.store_seen()).await?;
         }
@@ -40,6 +41,12 @@ pub(super) async fn run(node: Arc<Node>) -> Result<(), Broken> {
                     .await;
                 is_purging = true;
             }
+        }
+        if !is_stored {
+            // A drain would have to store the same entries.
+            tracing::warn!("no room for a checkpoint of the durable store: add disk space");
+            tokio::time::sleep(RETRY_AFTER).await;
+            continue;
         }
         if is_purging {
             tokio::time::sleep(PURGE_TIME).await;
@@ -84,5 +91,6 @@ fn replicated(node: &Node, shard: &Shard) -> Option<u64> {
 const CATCH_UP_BYTES: u64 = 16 << 30;
 /// Five minutes without a change. A log that grows again pauses the node's writes for a moment.
 const IDLE_ROUNDS: u64 = 60;
+const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Raft purges a moment after it is asked to. An entry whose purge comes later is only written once more.
 const PURGE_TIME: Duration = Duration::from_millis(5);

@@ -99,6 +99,7 @@ pub(super) struct State {
     /// The value of `steps` at which one step fails.
     failing_once_at: Option<u64>,
     capacity_bytes: Option<u64>,
+    quota_bytes: Option<u64>,
     sync_mode: SyncMode,
     pub(super) has_mandatory_locks: bool,
     observer: Option<Arc<Observer>>,
@@ -151,6 +152,11 @@ impl Disk {
     /// Limits the total size of all files. Growth beyond the limit fails with `StorageFull`. `None` restores 4 GiB.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state().capacity_bytes = bytes;
+    }
+
+    /// Like [`set_capacity`](Self::set_capacity), but growth fails with `QuotaExceeded`, and the free space does not show the limit.
+    pub fn set_quota(&self, bytes: Option<u64>) {
+        self.state().quota_bytes = bytes;
     }
 
     /// Sets how all later syncs behave.
@@ -232,6 +238,7 @@ impl Disk {
             failing_from: None,
             failing_once_at: None,
             capacity_bytes: None,
+            quota_bytes: None,
             sync_mode: SyncMode::default(),
             observer: None,
             recorded: None,
@@ -285,6 +292,9 @@ impl State {
         let growth = self.volume.content(handle).growth(&change) as u64;
         if growth > 0 && growth > self.space().available_bytes {
             return Err(ErrorKind::StorageFull.into());
+        }
+        if growth > 0 && self.quota_bytes.is_some_and(|quota| self.volume.used_bytes() + growth > quota) {
+            return Err(ErrorKind::QuotaExceeded.into());
         }
         self.volume.content(handle).change(change);
         Ok(())

@@ -79,6 +79,10 @@ impl FileSystem for Mount {
         self.access()?.volume.kind(path)
     }
 
+    fn used_bytes(&self, path: &Path) -> io::Result<u64> {
+        Ok(self.access()?.volume.content_at(path)?.used_bytes() as u64)
+    }
+
     fn open(&self, path: &Path, mode: Open) -> io::Result<Box<dyn File>> {
         let creates = matches!(mode, Open::Create | Open::CreateNew) && self.kind(path).is_err();
         let mut state = if creates { self.step(Event::Create(path))? } else { self.access()? };

@@ -102,3 +102,16 @@ fn new_directories_are_durable_even_if_an_earlier_attempt_was_killed() {
 }
 
 const IMAGES: usize = 32;
+
+#[test]
+fn a_part_without_room_removes_its_file() {
+    for set_limit in [Disk::set_capacity, Disk::set_quota] {
+        let (disk, path) = (Disk::new(1), Path::new("parts"));
+        let _process = disk.mount().enter();
+        set_limit(&disk, Some(3_000));
+        storage::write_part(path, 0, &content(1)).unwrap();
+        assert_eq!(storage::used_bytes_in(Path::new("/")).unwrap(), 2_000);
+        assert!(storage::is_no_room(&storage::write_part(path, 2_000, &content(2)).unwrap_err().source));
+        assert_eq!(disk.used_bytes(), 0);
+    }
+}

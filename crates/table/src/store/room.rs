@@ -43,8 +43,12 @@ impl Room {
     ///
     /// A table that grows stops early. That leaves the working space in which later values can reuse the pages of removed ones.
     pub(super) fn admit(&mut self, bytes: usize, log_bytes: usize) -> Result<u64, StoreError> {
-        let (available, to_reserve) =
-            (self.available(), if self.is_reserved { 0 } else { self.reserve_bytes });
+        let available = match storage::free_space(&self.table) {
+            // The open file would go on taking values, and lose them.
+            Err(error) if error.source.kind() == ErrorKind::NotFound => return Err(failed(error)),
+            space => space.map_or(u64::MAX, |space| space.available_bytes),
+        };
+        let to_reserve = if self.is_reserved { 0 } else { self.reserve_bytes };
         let margin = if bytes as u64 <= self.reusable_bytes { 1 } else { 2 };
         if available < to_reserve + margin * needed(log_bytes + bytes) {
             let source = Arc::new(ErrorKind::StorageFull.into());

@@ -330,6 +330,20 @@ fn disks_that_fill_together_warn_and_then_reject_only_writes_that_add_data() {
 }
 
 #[test]
+fn a_running_node_whose_files_have_vanished_reports_that_and_founds_no_second_store() {
+    on_nodes(1, |site| async move {
+        store_secret(&site).await?;
+        let paths = Vec::from_iter(files(&site, "n1").await?.into_iter().map(|(path, _)| path));
+        site.on("n1", async move |_| storage::remove_files(&paths)).await??;
+        site.world.run_for(30 * SECOND).await;
+        let findings = site.findings("n1").await;
+        assert!(findings.contains("cannot-open") && findings.contains("durable has vanished"), "{findings}");
+        assert_eq!(files(&site, "n1").await?, []);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_full_node_hands_over_and_its_shards_stop_growing_only_when_a_quorum_needs_it() {
     on_nodes(3, |site| async move {
         let (leader, _) = site.leader("n1", "ada").await;

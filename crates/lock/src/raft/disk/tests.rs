@@ -11,7 +11,7 @@ type Opened = (Disk, Option<consensus::Snapshot<Bytes>>);
 /// The voter's file stays bound to the simulated disk, also on the threads that write it.
 fn open(machine: &sim::Disk, new_id: u64) -> io::Result<Opened> {
     let _process = machine.mount().enter();
-    Disk::open(Some(Path::new("/data/locks.redb")), ReplicaId(new_id))
+    Disk::open(Some(Path::new("/locks.redb")), ReplicaId(new_id))
 }
 
 /// Everything that a voter knows.
@@ -87,14 +87,14 @@ async fn a_flipped_bit_in_a_last_commit_that_fits_no_note_is_damage_even_after_a
         let at = bytes.windows(MARK.len()).position(|window| window == MARK).unwrap();
         bytes[at] ^= 1;
     };
-    crashed.corrupt(Path::new("/data/locks.redb"), flip).unwrap();
+    crashed.corrupt(Path::new("/locks.redb"), flip).unwrap();
     assert_eq!(open(&crashed, 2).err().map(|error| error.kind()), Some(io::ErrorKind::InvalidData));
 }
 
 #[tokio::test]
 async fn a_flipped_bit_after_a_crash_takes_no_acknowledged_entry() {
     const MARK: &str = "the-last-entry";
-    let (machine, path) = (sim::Disk::new(1), Path::new("/data/locks.redb"));
+    let (machine, path) = (sim::Disk::new(1), Path::new("/locks.redb"));
     let (disk, _) = open(&machine, 1).unwrap();
     write(&disk, vote(1)).await;
     let nodes = [(ReplicaId(1), NodeId::new(MARK).unwrap())].into();

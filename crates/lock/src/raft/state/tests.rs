@@ -40,7 +40,7 @@ impl StateMachine for Checkpointing {
 async fn the_storage_suite_of_openraft_passes() {
     check_storage(|| {
         let _process = sim::Disk::new(1).mount().enter();
-        let (disk, stored) = Disk::open(Some(Path::new("/data/locks.redb")), ReplicaId(1)).unwrap();
+        let (disk, stored) = Disk::open(Some(Path::new("/locks.redb")), ReplicaId(1)).unwrap();
         let state = VoterState::new(disk, stored, Duration::MAX).unwrap();
         (Arc::<Disk>::clone(&state.disk), Arc::new(Checkpointing(state)))
     })

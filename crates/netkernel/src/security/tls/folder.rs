@@ -84,11 +84,11 @@ pub(super) struct Ends {
 impl Folder {
     pub(super) fn of_node(path: &Path, id: &NodeId) -> Result<Self, TlsError> {
         let name = ServerName::try_from(id.as_str()).map_err(|_| TlsError::Id { id: id.clone() })?.to_owned();
-        Ok(Self { path: path.to_owned(), node: Some((id.clone(), name)) })
+        Ok(Self { path: storage::absolute(path), node: Some((id.clone(), name)) })
     }
 
     pub(super) fn of_client(path: &Path) -> Self {
-        Self { path: path.to_owned(), node: None }
+        Self { path: storage::absolute(path), node: None }
     }
 
     pub(super) fn stamp(&self) -> Stamp {
