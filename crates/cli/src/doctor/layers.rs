@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 56] = [
+pub(super) const CODES: [&str; 57] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -31,6 +31,7 @@ pub(super) const CODES: [&str; 56] = [
     "kind-missing",
     "reminder-failing",
     "reminder-overdue",
+    "clean-up-behind",
     "full-inbox",
     "wrong-clock",
     "stalled-disk",

@@ -5,6 +5,8 @@
 mod app;
 mod away;
 mod calling;
+#[cfg(all(feature = "service", feature = "sim", feature = "workflow"))]
+mod clean_up;
 mod client;
 mod client_groups;
 mod cluster;
@@ -18,6 +20,14 @@ mod cut_link;
 mod dns;
 #[cfg(all(feature = "durable", feature = "sim"))]
 mod durable;
+#[cfg(all(
+    target_os = "linux",
+    feature = "locks",
+    feature = "service",
+    feature = "table",
+    feature = "workflow"
+))]
+mod folders;
 #[cfg(all(feature = "durable", feature = "locks", feature = "service", feature = "sim"))]
 mod founding;
 #[cfg(all(feature = "sim", feature = "workflow"))]

@@ -8,6 +8,7 @@ use shards::rows::{Page, Span};
 use shards::{Broken, Unread};
 use tokio::time::Instant;
 
+use super::clean_up::{self, Chore};
 use super::{Cached, Leader, State, mailbox};
 use crate::changes::turn::Outcome;
 use crate::changes::{self, epochs};
@@ -38,38 +39,48 @@ impl EarliestAdded {
     }
 }
 
-/// Runs every few seconds. It also reviews the failing items, and drops old changes and the calls that nobody waits for any more.
+/// Runs every few seconds, until nothing has expired.
 pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
-    let (mut from, mut saved) = (rows::expiry(0, &[]), Instant::now());
+    let mut from = rows::expiry(0, &[]);
     loop {
-        leader.room().await;
+        leader.room_to_clean_up().await;
         if let Some(added) = leader.state().earliest_expiry.0.take() {
             from = from.min(added);
         }
         let until = rows::expiry(leader.state().gate.time_ms(), &[]);
+        clean_up::begin_step(&mut leader.state(), Chore::Expiry);
         let page = expired(&leader, Span::new(from, until.clone())).await?;
+        clean_up::end_step(&leader, &mut leader.state(), &Chore::Expiry, &page.rows, page.next.is_some());
         for (index, _) in page.rows {
             expire_row(&leader, index).await?;
-        }
-        failing::review(&leader).await?;
-        let has_changes = epochs::expire(&leader).await?;
-        // Shard time is stored with each entry. Without one, a shard that often changes its leader would never age.
-        if saved.elapsed() >= TIME_SAVED_EVERY.millis()
-            && (has_changes
-                || leader.first(until.clone(), &rows::end_of(Row::Expiry.prefix())).await?.is_some())
-        {
-            leader.state().gate.save_time();
-            saved = Instant::now();
         }
         from = page.next.clone().unwrap_or(until);
         match page.next {
             Some(_) => tokio::task::yield_now().await,
-            None => {
-                let abandoned = leader.state().mailboxes.take_abandoned();
-                mailbox::reject_abandoned(abandoned);
-                tokio::time::sleep(EXPIRY_PERIOD.millis()).await;
-            }
+            None => tokio::time::sleep(EXPIRY_PERIOD.millis()).await,
         }
+    }
+}
+
+/// Reviews the failing items, and drops old changes and the calls that nobody waits for any more. Writers may wait for [`run`], so
+/// that does nothing else.
+pub(super) async fn review(leader: Arc<Leader>) -> Result<(), Broken> {
+    let mut saved = Instant::now();
+    loop {
+        leader.room().await;
+        failing::review(&leader).await?;
+        let has_changes = epochs::expire(&leader).await?;
+        // Shard time is stored with each entry. Without one, a shard that often changes its leader would never age.
+        let now = rows::expiry(leader.state().gate.time_ms(), &[]);
+        if saved.elapsed() >= TIME_SAVED_EVERY.millis()
+            && (has_changes || leader.first(now, &rows::end_of(Row::Expiry.prefix())).await?.is_some())
+        {
+            leader.state().gate.save_time();
+            saved = Instant::now();
+        }
+        let abandoned = leader.state().mailboxes.take_abandoned();
+        mailbox::reject_abandoned(abandoned);
+        tokio::time::sleep(EXPIRY_PERIOD.millis()).await;
     }
 }
 

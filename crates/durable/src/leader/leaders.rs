@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::{Leader, outlook};
 use crate::catalog;
+use crate::collections::garbage;
 use crate::node::Node;
 use crate::reminders::{crashes, overdue};
 use crate::status::{DueItem, Problem, Status};
@@ -48,6 +49,16 @@ impl Leaders {
         Ok(items)
     }
 
+    pub(crate) async fn garbage_rows(&self) -> Result<u64, Broken> {
+        let mut rows = 0;
+        for leader in self.all() {
+            if !leader.state().is_over {
+                rows += garbage::count(&leader).await?;
+            }
+        }
+        Ok(rows)
+    }
+
     /// An election counts too.
     pub(crate) fn is_busy(&self) -> bool {
         let leaders = self.all();
@@ -82,6 +93,9 @@ impl Leaders {
             status.problems.extend(state.failing.list().map(Problem::Failing));
             status.problems.extend(state.mailboxes.stuck());
             status.problems.extend(state.overdue.problems());
+            status.problems.extend(state.backlogs.problems(leader.term.shard));
+            status.counts.clean_up_backlog = status.counts.clean_up_backlog.max(state.backlogs.longest());
+            status.counts.garbage_collections += state.garbage.len() as u64;
             status.problems.extend(state.outbox.full_inboxes());
             status.problems.extend(state.unreadable.problems().chain(state.indexes.problems()));
             state.streams.problems(&leader).into_iter().for_each(|problem| status.add_once(problem));

@@ -73,6 +73,16 @@ fn of_shards(store: &Status, me: &NodeId) -> Vec<Metric> {
             count(counts.outbox_bytes),
         ),
         gauge(
+            "durable_clean_up_backlog_seconds",
+            "How long deletions in the background have been behind, in the shards that the node leads",
+            counts.clean_up_backlog.as_secs_f64(),
+        ),
+        gauge(
+            "durable_clean_up_backlog_collections",
+            "Deleted collections that still have rows, up to about 8,000 for each shard that the node leads",
+            count(counts.garbage_collections),
+        ),
+        gauge(
             "durable_failing",
             "Reminders and messages whose last turn has failed, up to 8 for each shard that the node leads",
             number(store.problems.iter().filter(|problem| matches!(problem, Problem::Failing(_))).count()),

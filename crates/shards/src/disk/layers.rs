@@ -197,6 +197,44 @@ impl Reading {
         self.health.clone().read(move || self.finish()).await
     }
 
+    /// Reads the pages of the first readings in one step, until they have `limit` rows or a batch's bytes. An empty page counts as a row.
+    ///
+    /// It takes what it needs of `readings` before it returns.
+    ///
+    /// # Errors
+    ///
+    /// The node's files have failed.
+    pub fn pages(
+        readings: &mut dyn Iterator<Item = Self>,
+        limit: usize,
+    ) -> impl Future<Output = Result<Vec<Page>, Broken>> + use<> {
+        let (mut taken, mut in_memory) = (Vec::new(), Budget::new(limit));
+        for reading in readings {
+            let rows = reading.merge.rows.iter();
+            in_memory.spend(rows.map(|(row, value)| row.len() + value.as_ref().map_or(0, Bytes::len)));
+            taken.push(reading);
+            if in_memory.is_spent() {
+                break;
+            }
+        }
+        async move {
+            let Some(health) = taken.first().map(|first| first.health.clone()) else { return Ok(Vec::new()) };
+            let read = move || {
+                let (mut pages, mut budget) = (Vec::new(), Budget::new(limit));
+                for reading in taken {
+                    let page = reading.finish()?;
+                    budget.spend(page.rows.iter().map(|(row, value)| row.len() + value.len()));
+                    pages.push(page);
+                    if budget.is_spent() {
+                        break;
+                    }
+                }
+                Ok(pages)
+            };
+            health.read(read).await
+        }
+    }
+
     /// Reads the page on this thread.
     pub(crate) fn finish(self) -> Result<Page, Broken> {
         assert_unlocked();
@@ -209,6 +247,28 @@ impl Reading {
 impl fmt::Debug for Reading {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Reading").finish_non_exhaustive()
+    }
+}
+
+/// What is left of one step's rows and bytes.
+struct Budget {
+    rows: usize,
+    bytes: usize,
+}
+
+impl Budget {
+    fn new(rows: usize) -> Self {
+        Self { rows, bytes: BATCH_BYTES_MAX }
+    }
+
+    /// Takes the sizes of a page's rows.
+    fn spend(&mut self, sizes: impl ExactSizeIterator<Item = usize>) {
+        self.rows = self.rows.saturating_sub(sizes.len().max(1));
+        self.bytes = self.bytes.saturating_sub(sizes.sum());
+    }
+
+    fn is_spent(&self) -> bool {
+        self.rows == 0 || self.bytes == 0
     }
 }
 
