@@ -26,6 +26,18 @@ pub struct Observed {
     /// The runs that have outlived their retention.
     pub kept: Vec<String>,
     pub schedule: Schedule,
+    pub garbage: Garbage,
+}
+
+/// The rows that wait for their deletion on one node.
+#[derive(Debug, Default)]
+pub struct Garbage {
+    /// The most that the callers can write with one call each.
+    pub round_rows: u64,
+    pub most_rows: u64,
+    pub rows_in_the_end: u64,
+    /// The turns that have missed a row of their cart.
+    pub torn_carts: u64,
 }
 
 /// The ids in all tallies, and in their mirrors.
@@ -83,6 +95,11 @@ impl Observed {
         require(self.lifetimes.iter().all(|life| *life >= RETENTION), "a run is kept for its retention")?;
         require(self.kept.is_empty(), "a run is deleted after its retention")?;
 
+        let Garbage { round_rows, most_rows, rows_in_the_end, torn_carts } = self.garbage;
+        require(most_rows <= BACKLOG_ROWS + BACKLOG_ROUNDS * round_rows, "the backlog is bounded")?;
+        require(rows_in_the_end == 0, "all garbage is deleted in the end")?;
+        require(torn_carts == 0, "the clean-up deletes only garbage")?;
+
         let Schedule { when_settled, when_cancelled, in_the_end, age } = self.schedule;
         require(when_settled < when_cancelled, "a schedule outlasts the faults")?;
         require(when_cancelled == in_the_end, "a cancelled schedule starts no run")?;
@@ -108,5 +125,9 @@ fn require(holds: bool, promise: &'static str) -> Result<(), &'static str> {
     if holds { Ok(()) } else { Err(promise) }
 }
 
+/// A leader admits a round while a step commits, and one more while its debt is small. So does each of its successors.
+const BACKLOG_ROUNDS: u64 = 8;
+/// For the journals of expired runs, and the 16 rows that writers may add to each of up to six shards before they wait.
+const BACKLOG_ROWS: u64 = 128;
 pub(super) const KEYS: u64 = 4;
 pub(super) const PERIOD: Duration = Duration::from_secs(2);

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use clusterluck::durable::{self, Batch, Caller};
+use clusterluck::durable::{self, Batch, Caller, Store};
 use clusterluck::genserver::Executed;
-use clusterluck::sim::{self, SECOND, World};
+use clusterluck::sim::{self, Nodes, SECOND, World};
 use clusterluck::workflow::{Error, KIND_PREFIX};
+use futures_util::future::join_all;
 
 use super::check::{KEYS, Observed, PERIOD, Schedule, Terminated};
-use super::service::{self, BRIEF, ENDLESS, TALLIES, TICKS, TallyMethods};
-use crate::harness::{back_up, has_true_clocks};
+use super::service::{self, BRIEF, CARTS, CartMethods, ENDLESS, TALLIES, TICKS, TallyMethods};
+use crate::harness::{HEALING, back_up, has_true_clocks};
 
 /// What the machines of one simulated run share.
 #[derive(Clone)]
@@ -114,6 +115,51 @@ impl Load {
         }
     }
 
+    /// Creates keys with rows, trims their logs and deletes them, as fast as the store answers. A name is used again and again.
+    pub(super) async fn churn(self, store: Caller) {
+        let callers = 1 + self.world.random().below(6);
+        let rows_max = 4 << self.world.random().below(4);
+        let names = 1 + self.world.random().below(LIVES);
+        self.shared().observed.garbage.round_rows = callers * rows_max;
+        self.world.run_for(Duration::from_millis(self.world.random().below(6_000))).await;
+        let lives = async |caller: u64| {
+            for life in (0..LIVES).take_while(|_| !self.shared().has_ended) {
+                let cart = store.get(CARTS).key(format!("{caller}-{}", life % names));
+                for _ in 0..=self.world.random().below(2) {
+                    let count = rows_max - self.world.random().below(rows_max / 2);
+                    let was_whole = cart.refill(count).await;
+                    self.shared().observed.garbage.torn_carts += u64::from(was_whole == Ok(false));
+                }
+                let _a_later_life_may_delete_it = cart.delete().await;
+            }
+        };
+        join_all((0..callers).map(lives)).await;
+    }
+
+    pub(super) async fn measure_garbage(self, store: Arc<Store>) {
+        while self.next_id(1_000).await.is_some() {
+            let rows = store.garbage_rows().await.unwrap_or(0);
+            let garbage = &mut self.shared().observed.garbage;
+            garbage.most_rows = garbage.most_rows.max(rows);
+        }
+    }
+
+    /// Waits until no node has any garbage.
+    pub(super) async fn audit_garbage(&self, nodes: &Nodes<Store>) {
+        let deadline = self.world.elapsed() + HEALING;
+        for node in nodes.names() {
+            loop {
+                let rows = nodes.on(&node, async |store| store.garbage_rows().await).await;
+                let rows = rows.ok().and_then(Result::ok).unwrap_or(0);
+                if rows == 0 || self.world.elapsed() >= deadline {
+                    self.shared().observed.garbage.rows_in_the_end += rows;
+                    break;
+                }
+                self.world.run_for(SECOND).await;
+            }
+        }
+    }
+
     pub(super) async fn schedule(self, store: Caller) -> sim::Result {
         self.shared().scheduled_at = self.world.elapsed();
         store.get(TICKS).key(SCHEDULE).start_on(&durable::Schedule::every(PERIOD), &()).await?;
@@ -165,6 +211,8 @@ impl Load {
     }
 }
 
+/// Of each caller's carts.
+const LIVES: u64 = 30;
 const SCHEDULE: &str = "schedule";
 /// Timers that a wrong clock has set are late by as long as it was wrong, and three crashes in a row hold one back for a minute.
 const PATIENCE: Duration = Duration::from_secs(40 + 60);

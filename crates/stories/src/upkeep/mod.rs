@@ -1,5 +1,5 @@
-//! What a service relies on over the years, under a nemesis: backups, `terminate`, schedules, retention, and a stream that drops
-//! events. Its kinds are declared by constants, so it also covers the rollback of an `Err`.
+//! What a service relies on over the years, under a nemesis: backups, `terminate`, schedules, retention, short-lived keys, and a
+//! stream that drops events. Its kinds are declared by constants, so it also covers the rollback of an `Err`.
 
 pub mod check;
 mod load;
@@ -19,13 +19,18 @@ use crate::harness::{COMPARED, Plan, Stage, Story, open};
 
 pub const STORY: Story = Story {
     name: "upkeep",
-    branches: &[COMPARED, DROPPED, TERMINATED, RESTORED],
+    branches: &[COMPARED, DROPPED, TERMINATED, RESTORED, "writers wait for the clean-up"],
     storm: Duration::from_secs(12),
     recovery: Duration::from_secs(10),
     run: |world, plan| Box::pin(run(world, plan)),
 };
 
 async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
+    // So small a load reaches no other limit. Half of the seeds also have a clean-up that cannot keep pace with it.
+    world.set_limit("bytes that are written while the clean-up is behind", 4 << 10);
+    if world.random().one_in(2) {
+        world.set_limit("rows of a page of garbage", 4 << world.random().below(3));
+    }
     let load = Load::new(&world);
     let shared = load.clone();
     let stage = Stage::start(&world, move |builder| open(service::declare(&shared), builder)).await?;
@@ -35,11 +40,15 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
     stage.everywhere(&load, Load::terminate);
     stage.on_the_client(&load, Load::expire);
     stage.on_the_client(&load, Load::back_up);
+    stage.on_the_client(&load, Load::churn);
+    let observer = load.clone();
+    stage.nodes.each(move |store| observer.clone().measure_garbage(store));
     world.nemesis(plan.faults_for_measuring(&world), plan.storm).await;
     load.end_storm();
     world.settle(plan.recovery).await?;
     let auditor = load.clone();
     let stage = stage.audit(|caller| auditor.audit(caller)).await?;
+    load.audit_garbage(&stage.nodes).await;
 
     let backups = std::mem::take(&mut load.shared().backups);
     for backup in world.random().sample(backups, RESTORES) {
@@ -72,6 +81,7 @@ async fn restore(machine: Machine, backup: Backup, load: Load) -> sim::Result {
     service::TALLIES.declare(&member, durable::Kind::default())?;
     let store = member.open(settings).await?;
     store.ready(30 * SECOND).await?;
+    store.make_writable().await?;
     tokio::time::sleep(2 * SECOND).await;
     let tallies = service::read(&store).await?;
     load.shared().observed.restored.push(Restored { acknowledged: backup.acknowledged, tallies });

@@ -12,6 +12,7 @@ use super::load::Load;
 use crate::harness::{TURN_TIMEOUT, app};
 
 pub(super) const TALLIES: Server<Tally> = Server::named("tallies");
+pub(super) const CARTS: Server<Cart> = Server::named("carts");
 const COUNTS: EventStream<u64> = EventStream::named("counts");
 pub(super) const ENDLESS: Flow<(), ()> = Flow::named("endless");
 pub(super) const BRIEF: Flow<(), ()> = Flow::named("brief");
@@ -23,6 +24,7 @@ pub(super) fn declare(load: &Load) -> App {
     app(2)
         .resource(load.clone())
         .server_with(TALLIES, durable::Kind::default().turn_timeout(TURN_TIMEOUT))
+        .server(CARTS)
         .stream_with(COUNTS, counts.consumer("slow", move |batch| consumer.clone().consume(batch)))
         .workflow_with(ENDLESS, workflow::Kind::new(endless).retention(DECADE))
         .workflow_with(BRIEF, workflow::Kind::new(|_, ()| async { Ok(()) }).retention(RETENTION))
@@ -51,6 +53,23 @@ impl Tally {
 
     fn ids(&self) -> Vec<u64> {
         self.0.clone()
+    }
+}
+
+/// It lives for a few turns.
+#[derive(Default, Serialize, Deserialize, Wire)]
+pub(super) struct Cart(Log<u64>);
+
+#[clusterluck::server]
+impl Cart {
+    /// Replaces its items, and returns whether all earlier ones were there.
+    pub(super) async fn refill(&mut self, count: u64) -> bool {
+        let was_whole = self.0.range(..).take(usize::MAX).await.len() as u64 == self.0.len();
+        for item in 0..count {
+            self.0.push(item);
+        }
+        self.0.keep_last(count);
+        was_whole
     }
 }
 

@@ -1,8 +1,8 @@
-//! The checker of backups, `terminate`, schedules, retention and dropped events.
+//! The checker of backups, `terminate`, schedules, retention, garbage and dropped events.
 
 use clusterluck::sim::SECOND;
 use clusterluck::workflow::Status;
-use stories::upkeep::check::{Observed, Restored, Schedule, Tallies, Terminated};
+use stories::upkeep::check::{Garbage, Observed, Restored, Schedule, Tallies, Terminated};
 
 /// Turn 3 has an unknown outcome, and turn 4 is refused.
 fn correct() -> Observed {
@@ -18,6 +18,7 @@ fn correct() -> Observed {
         lifetimes: vec![2 * SECOND],
         kept: Vec::new(),
         schedule: Schedule { when_settled: 4, when_cancelled: 5, in_the_end: 5, age: Some(10 * SECOND) },
+        garbage: Garbage { round_rows: 10, most_rows: 208, rows_in_the_end: 0, torn_carts: 0 },
     }
 }
 
@@ -45,6 +46,9 @@ const CASES: &[Case] = &[
     ("a terminated run begins no further step", |seen| seen.rounds.extend([("run".into(), 3)])),
     ("a run is kept for its retention", |seen| seen.lifetimes.push(SECOND)),
     ("a run is deleted after its retention", |seen| seen.kept.push("run".into())),
+    ("the backlog is bounded", |seen| seen.garbage.most_rows += 1),
+    ("all garbage is deleted in the end", |seen| seen.garbage.rows_in_the_end = 1),
+    ("the clean-up deletes only garbage", |seen| seen.garbage.torn_carts = 1),
     ("a schedule outlasts the faults", |seen| seen.schedule.when_settled = 5),
     ("a cancelled schedule starts no run", |seen| seen.schedule.in_the_end = 6),
     ("a schedule starts one run for each period", |seen| seen.schedule.age = Some(9 * SECOND)),
