@@ -12,6 +12,7 @@ pub mod nodes;
 pub mod objects;
 pub mod pairs;
 pub mod pgbench;
+pub mod plot;
 pub mod postgres;
 pub mod redis;
 pub mod restate;

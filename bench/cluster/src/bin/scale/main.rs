@@ -20,7 +20,6 @@
 //! The default is the rows from `few-keys` to `large-states`. They take about half an hour for each build, and need Linux.
 
 mod peers;
-mod plot;
 mod program;
 mod report;
 mod rows;
@@ -29,9 +28,9 @@ mod store;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use clusterluck_bench_cluster::Failure;
+use clusterluck_bench_cluster::{Failure, plot};
 
-use crate::report::Report;
+use crate::report::{Report, WINDOW};
 
 #[derive(Default)]
 struct Options {
@@ -84,7 +83,10 @@ fn compare(row: &str, options: &Options) -> Result<(), Failure> {
         for (number, (title, rates)) in ours.timelines.iter().enumerate() {
             let mut lines = vec![("this build", &rates[..])];
             lines.extend(theirs.timelines.get(number).map(|(_, rates)| ("the other build", &rates[..])));
-            std::fs::write(folder.join(format!("{row}-{number}.svg")), plot::draw(title, &lines))?;
+            std::fs::write(
+                folder.join(format!("{row}-{number}.svg")),
+                plot::draw(title, WINDOW, "/s", &lines),
+            )?;
         }
     }
     Ok(())

@@ -1,28 +1,28 @@
-//! Rates over time, as an SVG image.
+//! Figures over time, as an SVG image.
 
-use crate::report::WINDOW;
+use std::time::Duration;
 
-/// Each line has a name, and a rate for each window.
-pub fn draw(title: &str, lines: &[(&str, &[f64])]) -> String {
-    let seconds = |windows: usize| windows as f64 * WINDOW.as_secs_f64();
-    let longest = seconds(lines.iter().map(|(_, rates)| rates.len()).max().unwrap_or(1));
-    let highest = lines.iter().flat_map(|(_, rates)| *rates).copied().fold(1.0, f64::max);
+/// Each line has a name, and a value for each window. The unit follows each number of the axis.
+pub fn draw(title: &str, window: Duration, unit: &str, lines: &[(&str, &[f64])]) -> String {
+    let seconds = |windows: usize| windows as f64 * window.as_secs_f64();
+    let longest = seconds(lines.iter().map(|(_, values)| values.len()).max().unwrap_or(1));
+    let highest = lines.iter().flat_map(|(_, values)| *values).copied().fold(1.0, f64::max);
     let x = |time: f64| (LEFT + WIDTH * time / longest).round();
-    let y = |rate: f64| (TOP + HEIGHT * (1.0 - rate / highest)).round();
+    let y = |value: f64| (TOP + HEIGHT * (1.0 - value / highest)).round();
     let text = |x: f64, y: f64, attributes: &str, text: &str| {
         format!(r#"<text x="{x}" y="{y}" {attributes}>{text}</text>"#)
     };
     let mut elements = vec![text(LEFT, TOP - 20.0, r#"font-weight="bold""#, title)];
-    for rate in ticks(highest) {
-        elements.push(format!(r##"<path d="M{LEFT} {}h{WIDTH}" stroke="#ddd"/>"##, y(rate)));
-        elements.push(text(LEFT - 8.0, y(rate) + 4.0, r#"text-anchor="end""#, &format!("{rate}/s")));
+    for value in ticks(highest) {
+        elements.push(format!(r##"<path d="M{LEFT} {}h{WIDTH}" stroke="#ddd"/>"##, y(value)));
+        elements.push(text(LEFT - 8.0, y(value) + 4.0, r#"text-anchor="end""#, &format!("{value}{unit}")));
     }
     for time in ticks(longest) {
         elements.push(text(x(time), y(0.0) + 20.0, r#"text-anchor="middle""#, &format!("{time} s")));
     }
-    for (((name, rates), colour), left) in lines.iter().zip(COLOURS).zip([LEFT, LEFT + WIDTH / 4.0]) {
-        let point = |(window, rate): (usize, &f64)| format!("{},{} ", x(seconds(window + 1)), y(*rate));
-        let points = String::from_iter(rates.iter().enumerate().map(point));
+    for (((name, values), colour), left) in lines.iter().zip(COLOURS).zip([LEFT, LEFT + WIDTH / 4.0]) {
+        let point = |(window, value): (usize, &f64)| format!("{},{} ", x(seconds(window + 1)), y(*value));
+        let points = String::from_iter(values.iter().enumerate().map(point));
         elements
             .push(format!(r#"<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="2"/>"#));
         elements.push(text(left, y(0.0) + 44.0, &format!(r#"fill="{colour}""#), name));
