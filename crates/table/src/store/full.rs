@@ -104,6 +104,20 @@ fn a_full_disk_rejects_values_without_touching_the_file_and_accepts_removals() {
 }
 
 #[test]
+fn a_table_that_has_met_a_quota_restarts_and_accepts_removals() {
+    for restarts in [false, true] {
+        let (disk, mut store) = filled(0..50);
+        disk.set_quota(Some(disk.used_bytes()));
+        if restarts {
+            disk.lose_power();
+            store = open(&disk);
+        }
+        remove(&store, 0..25);
+        assert_eq!(entries(&store).len(), 25);
+    }
+}
+
+#[test]
 fn the_space_of_removed_values_is_returned_also_after_a_restart() {
     for restarts in [false, true] {
         let (disk, mut store) = filled(0..200);
