@@ -46,7 +46,7 @@ impl Leader {
 
     fn store_term(&self, id: TermId) {
         let state = &mut *self.state();
-        if !std::mem::replace(&mut state.is_term_stored, true) {
+        if state.stored_term.replace(id).is_none() {
             self.submit(state, vec![(term(id), Some(encode(&self.term.generation)))], []);
         }
     }
