@@ -8,6 +8,7 @@ use clusterluck::Cluster;
 use clusterluck::app::prelude::*;
 use serde_json::json;
 
+use crate::guide::from_runbooks;
 use crate::support::{Place, eventually};
 
 const PATIENCE: Duration = Duration::from_secs(100);
@@ -48,7 +49,7 @@ async fn an_operator_lists_a_feed_and_repeats_the_scan_of_its_consumer() {
     let failure = entry.run(&["durable", "rescan", "lamps/changes", "panle"]).await.failure();
     assert!(failure.contains("it has `panel`"), "{failure}");
     assert_eq!(
-        entry.data(&["durable", "rescan", "lamps/changes", "panel"]).await,
+        entry.data(&from_runbooks("durable rescan <feed> <consumer>", &["lamps/changes", "panel"])).await,
         json!({"rescanning": true})
     );
     eventually("the second scan is complete", async || scans.load(Ordering::SeqCst) >= 2).await;

@@ -101,7 +101,7 @@ impl Leader {
                 reads::answer(self, find, responder);
             }
             Operation::Follow { key, field, from } => {
-                collections::follow(self, key, field, (from, seen()), responder)
+                collections::follow(self, key, field, (from, seen()), responder);
             }
             Operation::Events { stream, from, waits } => {
                 self.spawn(stream_readers::answer(leader(), stream, (from, seen()), waits, responder));

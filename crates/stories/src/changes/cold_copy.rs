@@ -12,7 +12,9 @@ use super::load::Load;
 
 /// The files of the store, once they are copied.
 #[derive(Clone, Default)]
-pub(super) struct ColdCopy(Arc<Mutex<Vec<(PathBuf, Vec<u8>)>>>);
+pub(super) struct ColdCopy(Arc<Mutex<Vec<File>>>);
+
+type File = (PathBuf, Vec<u8>);
 
 impl ColdCopy {
     /// Puts the copy on an empty disk. Returns false if there is none yet.

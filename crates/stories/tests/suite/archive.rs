@@ -57,7 +57,7 @@ const CASES: &[Case] = &[
     ("an empty folder beside its archive serves no store", |seen| seen.empty_starts[0].has_served = true),
     ("an empty folder beside its archive serves no store", |seen| seen.empty_starts[0].has_store = true),
     ("an empty folder beside its archive names the restore", |seen| {
-        seen.empty_starts[0].names_restore = false
+        seen.empty_starts[0].names_restore = false;
     }),
 ];
 
