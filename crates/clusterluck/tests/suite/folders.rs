@@ -81,7 +81,8 @@ fn is_in_volume(test: &str, mkfs: &str, prepare: &str) -> bool {
         output.is_ok_and(|output| output.status.success())
     };
     if !succeeds("test $(id -u) = 0") {
-        writeln!(std::io::stderr(), "NOT TESTED: {test} needs root").unwrap();
+        // The harness would hide what `eprintln!` writes.
+        std::io::stderr().write_all(format!("NOT TESTED: {test} needs root\n").as_bytes()).unwrap();
     } else if !succeeds(&format!(
         "mkdir volume; truncate -s 564M image; {mkfs} image; unshare --mount mount -o loop image volume"
     )) {

@@ -19,8 +19,10 @@ use super::shelf::{self, KIND, Shelf, Step};
 /// A store of one node, which gets a snapshot of its volume back when it has lost its disk.
 struct Volume {
     site: Site,
-    snapshot: Arc<Mutex<Vec<(PathBuf, Vec<u8>)>>>,
+    snapshot: Arc<Mutex<Vec<File>>>,
 }
+
+type File = (PathBuf, Vec<u8>);
 
 impl Volume {
     async fn start(world: &World, build: Build) -> sim::Result<Self> {
