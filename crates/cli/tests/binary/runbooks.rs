@@ -207,7 +207,14 @@ impl Drill<'_> {
                 self.stop(&dead, Signal::KILL).await;
                 self.add("j").await;
                 self.move_vote(&dead, "j").await;
-                self.nodes[0].change(&patiently(&from_runbooks("remove <dead> --wait", &[&dead]))).await;
+                // It refuses until the new node has caught up.
+                let remove = patiently(&from_runbooks("remove <dead> --wait", &[&dead]));
+                let is_removed = async || {
+                    Some(self.nodes[0].run(&remove).await).filter(|run| !run.success).map_or(Ok(()), Err)
+                };
+                testkit::until_ok(is_removed)
+                    .await
+                    .unwrap_or_else(|run| panic!("`{dead}` stays: {}", run.out));
             }
         }
     }
