@@ -222,7 +222,13 @@ impl Router {
                 }
                 Attempt::Lost => {
                     is_unknown = true;
-                    lost.insert(asked.clone());
+                    if !lost.insert(asked.clone()) {
+                        // It may have restarted, and have led a term that is not known here yet.
+                        Box::pin(self.refresh(Duration::ZERO, deadline)).await;
+                        let node =
+                            |leader: &Option<Leader>| leader.as_ref().map(|leader| leader.node.clone());
+                        lost.extend(Some(self.leader(store, shard)).filter(|now| node(now) == node(&asked)));
+                    }
                     if lost.len() >= LOST_LEADERS_MAX {
                         break Error::Unknown { reason: ENDS_LEADERS.to_owned() }.into();
                     }
