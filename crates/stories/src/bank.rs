@@ -89,7 +89,8 @@ async fn change_factor(world: World, plan: Plan) -> sim::Result<Stage> {
     stage.audit(audit).await
 }
 
-/// An odd seed upgrades a store of an old release, and an even one raises the version of this release to the next. The members stay.
+/// An odd seed upgrades a store of a version that the new release no longer serves, and an even one raises the version of this release
+/// to the next. The members stay.
 async fn upgrade(world: World, plan: Plan) -> sim::Result<Stage> {
     let is_old = !world.seed().is_multiple_of(2);
     let upgraded = Arc::<Mutex<BTreeSet<String>>>::default();
@@ -98,7 +99,7 @@ async fn upgrade(world: World, plan: Plan) -> sim::Result<Stage> {
         let name = ::sim::Machine::current().map(|machine| machine.name()).unwrap_or_default();
         match (is_old, known.lock().expect("nothing panics with it").contains(&name)) {
             (true, false) => settings.pretend_versions(STORE_VERSION - 1..=STORE_VERSION - 1),
-            (true, true) => settings,
+            (true, true) => settings.pretend_versions(STORE_VERSION..=STORE_VERSION),
             (false, is_upgraded) => settings
                 .pretend_versions(STORE_VERSION..=STORE_VERSION + 1)
                 .hold_version(name == HOLDER && !is_upgraded),
