@@ -25,6 +25,16 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
         edits: &[("Cookie::generate()?).start()", "Cookie::generate()?).in_memory().start()")],
     },
     Exception {
+        heading: "Tables and lock voters need a data directory",
+        file: "crates/lock/README.md",
+        edits: &[(".start()", ".in_memory().start()")],
+    },
+    Exception {
+        heading: "Tables and lock voters need a data directory",
+        file: "crates/table/README.md",
+        edits: &[(".start()", ".in_memory().start()")],
+    },
+    Exception {
         heading: "A step whose name repeats needs an `input`",
         file: "examples/agents/src/jobs.rs",
         edits: &[("step.queue(MODEL)", "step.repeated().queue(MODEL)")],
