@@ -112,7 +112,7 @@ fn stop_at_gap(leader: &Leader, (stream, name): (&str, &str)) -> bool {
     true
 }
 
-/// The next part of a feed's scan, if it is its turn after so many batches of events.
+/// The next part of a feed's scan, if one is due after this many batches of events.
 async fn next_of_scan(
     leader: &Leader,
     (stream, name): (&str, &str),

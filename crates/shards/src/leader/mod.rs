@@ -103,7 +103,7 @@ pub struct Leadership {
     pub route: Route,
     /// Whether it splits by itself, or ever did. Such a store may have few shards.
     pub was_growing: bool,
-    /// Whether the store was restored, and is not [writable](crate::Host::make_writable) yet. The application must see to that. A change ends
+    /// Whether the store was restored, and is not [writable](crate::Host::make_writable) yet. The application must enforce that. A change ends
     /// the leadership.
     pub is_read_only: bool,
     /// Whether this node's files are a [copy](crate::Host::is_copy). The shard may then have lost writes that others have seen.

@@ -85,7 +85,7 @@ impl FileSystem for System {
 
     fn identity(&self, path: &Path) -> Option<u128> {
         let metadata = fs::metadata(path).ok()?;
-        // Inodes are used again, and some file systems number them anew at each mount. But Apple's copies keep the time of birth.
+        // Inodes are reused, and some file systems renumber them at each mount. But Apple's copies keep the creation time.
         let birth = metadata.created().ok().filter(|_| !cfg!(target_vendor = "apple"));
         let since_1970 = birth.and_then(|birth| birth.duration_since(std::time::UNIX_EPOCH).ok());
         since_1970
