@@ -111,6 +111,21 @@ def test_more_handlers_can_wait_than_a_node_has_threads(bank: Node) -> None:
     gates["0"].call("enter", timeout=PATIENCE)
 
 
+def test_each_waiting_handler_has_a_thread_for_its_blocking_calls(bank: Node) -> None:
+    handlers = 40  # more than asyncio's default executor has threads on any machine
+    all_block = threading.Barrier(handlers, timeout=PATIENCE)
+
+    @dataclass
+    class Upload:
+        async def send(self) -> None:
+            await asyncio.to_thread(all_block.wait)
+
+    uploads = bank.serve_keyed("uploads", Upload)
+    for number in range(1, handlers):
+        uploads[str(number)].cast("send", timeout=PATIENCE)
+    uploads["0"].call("send", timeout=PATIENCE)
+
+
 def test_a_turn_spans_the_tasks_of_its_handler(cookie_file: Path, tmp_path: Path) -> None:
     node = aio.Node("one", cookie_file=cookie_file, data_dir=tmp_path, durable="one", shards=1)
     later: list[asyncio.Task[object]] = []

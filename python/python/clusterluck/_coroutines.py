@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from clusterluck import _context, _offspring
+from clusterluck import _context, _executor
 from clusterluck._errors import Error
 from clusterluck._threads import this_thread
 
@@ -53,6 +53,7 @@ class Coroutines:
         tasks: list[asyncio.Task[Any]] = []
 
         def start() -> None:
+            _executor.lanes.set(_executor.Lanes())
             tasks.append(asyncio.create_task(_without_exit(coroutine)))
             tasks[0].add_done_callback(lambda _: has_ended.set())
 
@@ -76,7 +77,7 @@ class Coroutines:
 
     def _start_loop(self) -> asyncio.AbstractEventLoop:
         loop = asyncio.new_event_loop()
-        loop.set_default_executor(_offspring.Executor(thread_name_prefix="asyncio"))
+        loop.set_default_executor(_executor.Executor())
         threading.Thread(target=self._serve, args=[loop], name="clusterluck-asyncio", daemon=True).start()
         self._own_loop = loop
         return loop

@@ -6,11 +6,9 @@ import signal
 import subprocess
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextvars import ContextVar
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 POLL = 0.05
 """The seconds between two checks whether a process has to be killed."""
@@ -32,10 +30,13 @@ class Offspring:
         call.add_done_callback(lambda _: self._count(-1))
 
     def spawn(self, arguments: Any, options: dict[str, Any]) -> subprocess.Popen[Any]:
+        # A terminal would stop a process of its own session that is in the background. A session is also a group.
+        options = options | {"start_new_session": True}
+        options.pop("process_group", None)
         with self._changed:
             if self._has_ended.is_set():
                 raise RuntimeError("the task's attempt has ended")
-            process: subprocess.Popen[Any] = subprocess.Popen(arguments, start_new_session=True, **options)
+            process: subprocess.Popen[Any] = subprocess.Popen(arguments, **options)
             watcher = threading.Thread(target=self._watch, args=[process], name="clusterluck-child", daemon=True)
             watcher.start()
             self._watchers = [*filter(threading.Thread.is_alive, self._watchers), watcher]
@@ -69,13 +70,3 @@ class Offspring:
 
 current: ContextVar[Offspring | None] = ContextVar("offspring", default=None)
 """That of the attempt whose code runs."""
-
-
-class Executor(ThreadPoolExecutor):
-    """The default executor of an event loop, which `asyncio.to_thread` uses. It assigns each call to its attempt."""
-
-    def submit(self, function: Callable[..., T], /, *arguments: Any, **keywords: Any) -> Future[T]:
-        call = super().submit(function, *arguments, **keywords)
-        if (offspring := current.get()) is not None:
-            offspring.add_call(call)
-        return call

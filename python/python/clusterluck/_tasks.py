@@ -1,13 +1,17 @@
 """The function of a task, its arguments and its failures."""
 
 import asyncio
+import contextvars
 import inspect
 import subprocess
+import threading
+import traceback
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_type_hints
 
 from clusterluck import _context, _native, _offspring, _values
 from clusterluck._coroutines import Coroutines
+from clusterluck._executor import Reserved
 from clusterluck._logging import log
 
 if TYPE_CHECKING:
@@ -50,8 +54,14 @@ class Failure(Exception):
 class Stopped(BaseException):
     """The attempt has timed out, its run has given it up, or its worker is interrupted.
 
-    Like `asyncio.CancelledError`, it passes through `except Exception`.
+    Like `asyncio.CancelledError`, it passes through `except Exception` in the task's function, its coroutines,
+    `asyncio.to_thread` and `concurrent.futures`. In any other thread it is also an `Exception`, so that a pool such as
+    `multiprocessing.pool.ThreadPool` passes it to the function.
     """
+
+
+class StoppedInThread(Stopped, Exception):
+    """Most pools catch only an `Exception`. Anything else ends their thread, and they wait for its result for ever."""
 
 
 class Task:
@@ -60,6 +70,7 @@ class Task:
     def __init__(self, attempt: _native.Attempt, client: "Client | None" = None) -> None:
         self._attempt = attempt
         self._client = client
+        self._thread = threading.current_thread()
         self._offspring = _offspring.Offspring(lambda: attempt.stop_reason() is not None)
         self.idempotency_key = attempt.idempotency_key
         """The same for all attempts of this task, on any worker."""
@@ -104,7 +115,8 @@ class Task:
     def check(self) -> None:
         """Raises `Stopped` if the attempt must stop. Call it often, because nothing else can end a thread."""
         if (reason := self._attempt.stop_reason()) is not None:
-            raise Stopped(reason)
+            is_passed_on = threading.current_thread() is self._thread or _passes_on_any_exception()
+            raise Stopped(reason) if is_passed_on else StoppedInThread(reason)
 
     def emit(self, value: object) -> None:
         """Appends a value to the run's progress. It blocks only while 1,024 values wait to be stored.
@@ -122,7 +134,8 @@ class Task:
 
     async def emit_async(self, value: object) -> None:
         """Like `emit`, without blocking the event loop."""
-        await asyncio.to_thread(self.emit, value)
+        emit = Reserved(contextvars.copy_context().run, self.emit, value)
+        await asyncio.get_running_loop().run_in_executor(None, emit)
 
 
 class Function:
@@ -154,13 +167,19 @@ class Function:
         try:
             task.check()
             self._succeed(attempt, self._call(self._read(work.text), task, coroutines))
-        except Failure as failure:
-            attempt.fail(_text(failure), failure._sort, failure._retry_after)
-            log.warning("the task `%s` of %s has failed: %s", task.operation, task.run, _text(failure))
         except BaseException as error:
-            stop_reason = attempt.stop_reason()
-            attempt.fail(stop_reason or f"{type(error).__name__}: {_text(error)}", "transient", None)
-            if stop_reason is None:
+            errors = _ungrouped(error)
+            if any(isinstance(each, Failure) for each in errors):
+                failure = _combined(errors)
+                attempt.fail(str(failure), failure._sort, failure._retry_after)
+                has_others = not all(isinstance(each, Failure) for each in errors)
+                log.warning(
+                    "the task `%s` of %s has failed: %s", task.operation, task.run, str(failure), exc_info=has_others
+                )
+            elif (stop_reason := attempt.stop_reason()) is not None:
+                attempt.fail(stop_reason, "transient", None)
+            else:
+                attempt.fail(str(_combined(errors)), "transient", None)
                 log.exception("the task `%s` of %s has raised an exception", task.operation, task.run)
 
     def _call(self, value: Any, task: Task, coroutines: Coroutines) -> object:
@@ -191,6 +210,36 @@ class Function:
             attempt.succeed(_values.dump_as(result, self._result, is_sent=True))
         except (TypeError, ValueError, RecursionError) as error:
             raise Failure.permanent(f"its result cannot be recorded: {error}") from None
+
+
+def _passes_on_any_exception() -> bool:
+    """Whether this thread is the worker's event loop, or belongs to an executor of `concurrent.futures`."""
+    modules = {frame.f_globals.get("__name__") for frame, _ in traceback.walk_stack(inspect.currentframe())}
+    return not modules.isdisjoint([Coroutines.__module__, "concurrent.futures.thread"])
+
+
+def _ungrouped(error: BaseException) -> list[BaseException]:
+    """The exceptions in a group at any depth, or else itself. Python 3.10 has that class only from a package."""
+    if not any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):
+        return [error]
+    group: Any = error
+    return [each for inner in group.exceptions for each in _ungrouped(inner)]
+
+
+def _combined(errors: list[BaseException]) -> Failure:
+    """The one failure of an attempt. Permanent causes come first in its text, which may be cut."""
+    failures = [
+        each if isinstance(each, Failure) else Failure(f"{type(each).__name__}: {_text(each)}") for each in errors
+    ]
+    failures.sort(key=lambda each: each._sort == "transient")
+    text = "; ".join(dict.fromkeys(map(_text, failures)))
+    sorts = {each._sort for each in failures}
+    if sorts == {"refused"}:
+        return Failure.refused(text)
+    if sorts != {"transient"}:  # beside a refusal, any other error may have had an effect
+        return Failure.permanent(text)
+    delays = [each._retry_after for each in failures if each._retry_after is not None]
+    return Failure(text, retry_after=max(delays, default=None))
 
 
 def _text(error: BaseException) -> str:
