@@ -30,6 +30,8 @@ pub(super) struct Shortage {
     /// What the replica had applied.
     pub(super) applied: Option<u64>,
     staged_bytes: u64,
+    /// The first attempt that failed since the replica last made progress.
+    first_at: Instant,
     at: Instant,
 }
 
@@ -53,8 +55,11 @@ pub(super) async fn stage(
         let staged = staging.as_ref().filter(|staged| staged.transfer == transfer);
         let (applied, staged_bytes) =
             (shard.replica.status().applied, staged.map_or(0, |staged| staged.bytes));
-        *locked(&shard.last_shortage) = Some(Shortage { applied, staged_bytes, at: Instant::now() });
-        if staged.is_some() {
+        let at = Instant::now();
+        let first_at = shard.shortage().map_or(at, |last| last.first_at);
+        *locked(&shard.last_shortage) = Some(Shortage { applied, staged_bytes, first_at, at });
+        // The replica's vote goes with it, so a shortage that passes by itself must not cost it.
+        if staged.is_some() && at - first_at >= SHORTAGE_PAUSE {
             node.spawn(hosting::yield_replica(Arc::clone(node), Arc::clone(shard), "snapshot", staged_bytes));
         }
         return unstage(node, staging.take()).await.map(|()| false);
@@ -119,7 +124,8 @@ pub(super) async fn unstage(node: &Node, staged: Option<Staging>) -> Result<(), 
     node.disk.health.blocking(move || disk.unstage(table)).await
 }
 
-/// How long a snapshot that did not fit is refused, unless the volume has much more room.
+/// How long a snapshot that did not fit is refused, unless the volume has much more room. If it then fails again, it
+/// takes the place of the replica.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(60);
 /// Far longer than a leader waits between two pages of a snapshot.
 const STAGING_LIFE: Duration = Duration::from_secs(600);

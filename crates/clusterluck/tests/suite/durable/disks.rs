@@ -421,7 +421,7 @@ fn a_replica_whose_snapshot_does_not_fit_beside_it_is_replaced_once_the_others_h
         let (_, follower) = site.leader("n1", "ada").await;
         world.kill(&follower);
         world.restart("n3");
-        world.run_for(3 * SECOND).await;
+        world.run_for(70 * SECOND).await;
         let kept = status(&site, "n3").await.unwrap();
         assert!(
             kept.pages_copied > 0
@@ -436,6 +436,26 @@ fn a_replica_whose_snapshot_does_not_fit_beside_it_is_replaced_once_the_others_h
         until(&site, "n3", 90, |status| status.shards.first().is_some_and(is_whole)).await;
         world.kill("n1");
         assert_eq!(site.lines("n3", "ada").await, [SECRET]);
+        Ok(())
+    });
+}
+
+#[tier::slow]
+#[test]
+fn a_replica_keeps_its_vote_through_a_short_lack_of_room_for_its_snapshot() {
+    in_a_world(|world| async move {
+        let site = lag_on_a_filled_disk(&world).await?;
+        let (leader, follower) = site.leader("n1", "ada").await;
+        world.restart("n3");
+        until(&site, "n3", 10, |status| status.pages_copied > 0).await;
+        world.run_for(10 * SECOND).await;
+        let status = status(&site, "n3").await.unwrap();
+        assert!(!is_whole(&status.shards[0]), "the replica was replaced: {status:?}");
+
+        world.kill(&leader);
+        world.repair_disk("n3");
+        world.run_for(10 * SECOND).await;
+        assert_eq!(site.lines(&follower, "ada").await, [SECRET]);
         Ok(())
     });
 }
