@@ -1,30 +1,30 @@
 //! The store as a layer of a node: it opens the files, reopens or replaces them after a failure, and stops.
 
+mod inbox;
+mod supervision;
+
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
-use consensus::Reopening;
 use netkernel::host::Tasks;
-use netkernel::{Dispatch, Net, NodeId, Peer, Refusal, Responder, Role, ServerName};
+use netkernel::{Dispatch, Net, NodeId};
 use storage::Directory;
 use tokio::sync::OnceCell;
 
+use self::inbox::Inbox;
 use crate::archive::Archive;
-use crate::copies;
-use crate::disk::{self, Disk};
 use crate::error::{Error, FactorError, OpenError, SplitError};
-use crate::format::{Answer, Flag, Greeting, ReplicaRequest, Request, ShardId, Survivor};
+use crate::format::{Flag, ShardId};
 use crate::leader::Application;
-use crate::rebuild;
-use crate::replica::{self, Context, Node, Recovery};
+use crate::replica::{self, Node, Recovery};
 use crate::router::Router;
 use crate::settings::{Settings, Topology};
 use crate::status::{Problem, Status};
 use crate::sync::locked;
+use crate::{copies, disk};
 
 /// Keeps the replicas of one node. Clones share them. Nothing runs until the store is [opened](Self::open).
 ///
@@ -305,155 +305,6 @@ impl Host {
 }
 
 impl Shared {
-    async fn start(
-        &self,
-        settings: &Settings,
-        application: &Arc<dyn Application>,
-    ) -> Result<Arc<Node>, OpenError> {
-        let (data_dir, folder) =
-            self.data_dir.clone().zip(self.folder.clone()).ok_or(OpenError::NoDataDir)?;
-        let _opening = self.opening.write().await;
-        let (me, own_settings) = (self.me.clone(), settings.clone());
-        let expects_files = self.expects_files.load(Ordering::Relaxed);
-        let (is_first, is_copy) = (!self.settings.initialized(), Arc::clone(&self.is_copy));
-        let opened = netkernel::host::blocking(move || {
-            if data_dir.check().is_err() || (expects_files && !disk::has_files(&folder)) {
-                return Err(OpenError::Disk { reason: disk::vanished(&folder) });
-            }
-            let opened = Disk::open(&folder, &me, &own_settings)?;
-            is_copy.fetch_or(is_first && copies::recognise(&folder), Ordering::Relaxed);
-            Ok(opened)
-        });
-        let opened = opened.await;
-        let opened = opened.unwrap_or_else(|error| Err(OpenError::Disk { reason: error.to_string() }));
-        let (disk, machines) = opened.inspect_err(|error| {
-            *locked(&self.phase) = Phase::Failed(match error {
-                OpenError::Damaged { reason, .. } => Problem::Damaged {
-                    reason: reason.clone(),
-                    obstacle: self.is_alone().then(|| rebuild::ALONE.to_owned()),
-                },
-                error => Problem::Disk { reason: error.to_string() },
-            });
-        })?;
-        let context = Context {
-            me: self.me.clone(),
-            net: Arc::clone(&self.net),
-            router: Arc::clone(&self.router),
-            topology: Arc::clone(&self.topology),
-            application: Arc::clone(application),
-            is_copy: Arc::clone(&self.is_copy),
-        };
-        let node = Node::start(context, settings.clone(), disk, machines).await;
-        {
-            let mut phase = locked(&self.phase);
-            if !self.tasks.is_stopped() {
-                *phase = Phase::Running(Arc::clone(&node));
-                return Ok(node);
-            }
-        }
-        node.stop().await;
-        Err(OpenError::Stopped)
-    }
-
-    /// After a failure of the files nothing in memory is trusted. The node stops its replicas, and restarts them from the disk.
-    ///
-    /// `running` is `None` if the files were damaged at the start.
-    async fn supervise(
-        self: Arc<Self>,
-        mut running: Option<Arc<Node>>,
-        settings: Settings,
-        application: Arc<dyn Application>,
-    ) {
-        let mut reopening = Reopening::new(REOPEN_MAX);
-        loop {
-            // Files that were condemned would pass a verification if that could not be recorded, so they get none.
-            let mut checks = CHECKS_PER_VERIFICATION;
-            if let Some(node) = running {
-                let problem = node.failure().await;
-                tracing::error!(
-                    ?problem,
-                    "the durable store has stopped on this node; the other replicas continue to serve"
-                );
-                *locked(&self.phase) = Phase::Failed(problem.clone());
-                self.record_damage(&problem).await;
-                node.stop().await;
-                if problem == Problem::RestoredFolder {
-                    return;
-                }
-                checks = u64::MAX;
-            }
-            self.discard_if_damaged(checks).await;
-            running = Some(reopening.retry(|| self.reopen(&settings, &application)).await);
-            self.expects_files.store(true, Ordering::Relaxed);
-            tracing::info!("the durable store is open again");
-        }
-    }
-
-    async fn record_damage(&self, problem: &Problem) {
-        let (Problem::Damaged { reason, .. }, Some(folder)) = (problem.clone(), self.folder.clone()) else {
-            return;
-        };
-        if let Ok(Err(error)) = netkernel::host::blocking(move || disk::condemn(&folder, &reason)).await {
-            tracing::error!(
-                error = error.to_string(),
-                "cannot record the damage: do not restart this node before its rebuild"
-            );
-        }
-    }
-
-    async fn reopen(&self, settings: &Settings, application: &Arc<dyn Application>) -> Option<Arc<Node>> {
-        match self.start(settings, application).await {
-            Err(_) if self.discard_if_damaged(CHECKS_PER_VERIFICATION).await => {
-                self.start(settings, application).await.ok()
-            }
-            started => started.ok(),
-        }
-    }
-
-    /// Sets damaged files aside as soon as the other members can rebuild them. True if they are gone, also by an operator's hand.
-    async fn discard_if_damaged(&self, checks: u64) -> bool {
-        let (Phase::Failed(Problem::Damaged { reason, .. }), Some(folder)) = (self.phase(), &self.folder)
-        else {
-            return false;
-        };
-        let mut logged = None;
-        for _ in 0..checks {
-            let Err(obstacle) = self.set_aside(folder).await else {
-                tracing::error!(
-                    reason,
-                    "set the durable store's damaged files aside; the other members rebuild it"
-                );
-                netkernel::host::reached("damaged files are set aside");
-                self.rebuilds.fetch_add(1, Ordering::Relaxed);
-                self.expects_files.store(false, Ordering::Relaxed);
-                return true;
-            };
-            if logged.replace(obstacle.clone()).as_ref() != Some(&obstacle) {
-                tracing::error!(
-                    reason,
-                    obstacle,
-                    "the durable store is damaged, and cannot be rebuilt yet; keep its files"
-                );
-            }
-            *locked(&self.phase) =
-                Phase::Failed(Problem::Damaged { reason: reason.clone(), obstacle: Some(obstacle) });
-            tokio::time::sleep(REBUILD_CHECK).await;
-            if !self.has_files() {
-                self.expects_files.store(false, Ordering::Relaxed);
-                return true;
-            }
-        }
-        false
-    }
-
-    /// The error is the obstacle.
-    async fn set_aside(&self, folder: &Path) -> Result<(), String> {
-        rebuild::obstacle(&*self.net, &self.others()).await.map_or(Ok(()), Err)?;
-        let folder = folder.to_owned();
-        let moved = netkernel::host::blocking(move || disk::set_aside(&folder)).await;
-        moved.map_err(|error| error.to_string())?.map_err(|error| format!("{error}: {}", error.source))
-    }
-
     fn others(&self) -> Vec<NodeId> {
         self.topology.members().into_iter().filter(|member| *member != self.me).collect()
     }
@@ -492,51 +343,8 @@ impl Shared {
     }
 }
 
-struct Inbox(Weak<Shared>);
-
-impl Dispatch for Inbox {
-    fn cast(&self, from: &Arc<Peer>, _server: &ServerName, body: Bytes) -> Result<(), Refusal> {
-        let heartbeat = postcard::take_from_bytes(&body).ok().filter(|_| from.role == Role::Node);
-        let (heartbeat, trailer) = heartbeat.ok_or(Refusal::NoProc)?;
-        if let Some(Phase::Running(node)) = self.0.upgrade().map(|shared| shared.phase()) {
-            replica::hear(&node, &from.node.id, heartbeat, postcard::from_bytes(trailer).ok());
-        }
-        Ok(())
-    }
-
-    fn call(&self, from: &Arc<Peer>, _server: &ServerName, body: Bytes, responder: Responder) {
-        let (Some(shared), Ok((request, rest))) = (self.0.upgrade(), postcard::take_from_bytes(&body)) else {
-            return responder.refuse(Refusal::NoProc);
-        };
-        if !matches!(request, Request::Lead { .. } | Request::LeadAt { .. } | Request::Map)
-            && from.role != Role::Node
-        {
-            return responder.refuse(Refusal::NotAllowed);
-        }
-        match (shared.phase(), request) {
-            (Phase::Running(node), request) => node.handle(from, request, rest, responder),
-            (_, Request::Hello(_)) => {
-                Answer::done(&Greeting::Closed { has_files: shared.has_files() }).send(responder);
-            }
-            // A recovery need not wait for replicas that will never restart.
-            (
-                Phase::Failed(Problem::Damaged { .. }),
-                Request::Replica { request: ReplicaRequest::Describe, .. },
-            ) => {
-                Answer::done(&None::<Survivor>).send(responder);
-            }
-            _ => Answer::Retry { leader: None, cause: shared.closed() }.send(responder),
-        }
-    }
-}
-
 impl fmt::Debug for Host {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Host").field("folder", &self.0.folder).finish_non_exhaustive()
     }
 }
-
-const REOPEN_MAX: Duration = Duration::from_secs(8);
-const REBUILD_CHECK: Duration = Duration::from_secs(1);
-/// A verification reads all files, so damaged ones get another only after this many checks.
-const CHECKS_PER_VERIFICATION: u64 = 300;
