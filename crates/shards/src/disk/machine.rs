@@ -129,9 +129,14 @@ impl Rows {
         locked(&self.0).marked.take()
     }
 
-    /// Applies writes outside the log, for a replica that has stopped.
-    pub(crate) fn overwrite(&self, writes: Vec<Write>) {
+    /// Applies writes outside the log. Only the disk may do that, under its lock: a checkpoint would store them as committed.
+    pub(super) fn overwrite(&self, writes: Vec<Write>) {
         locked(&self.0).view.fresh.extend(writes);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn apply_without_log(&self, writes: Vec<Write>) {
+        self.overwrite(writes);
     }
 
     /// Begins a checkpoint: the head that it will store, and the changes that lead there.

@@ -43,6 +43,24 @@ async fn a_merge_that_meets_a_quota_is_given_up_and_the_volume_is_full_until_the
 }
 
 #[test]
+fn a_store_is_full_before_its_journal_meets_a_quota_and_opens_again() {
+    let volume = Volume::new(3);
+    let _process = volume.mount().enter();
+    volume.set_quota(Some(12 << 20));
+    let (disk, machine) = found();
+    let mut rows = 0;
+    while !matches!(problem(&disk), Some(Problem::DiskFull { .. })) {
+        store(&machine, 1_000 + rows..1_009 + rows, true);
+        disk.drain_journal(false).unwrap();
+        rows += 9;
+    }
+    assert!((4 << 20..11 << 20).contains(&volume.used_bytes()), "{} bytes", volume.used_bytes());
+    disk.close().unwrap();
+    drop((disk, machine));
+    assert_eq!(reopened(&volume).unwrap(), Vec::from_iter(1_000..1_000 + rows));
+}
+
+#[test]
 fn a_checkpoint_without_room_leaves_no_file_and_the_next_one_stores_its_rows() {
     for set_limit in [Volume::set_quota, Volume::set_capacity] {
         let volume = Volume::new(2);
@@ -52,7 +70,8 @@ fn a_checkpoint_without_room_leaves_no_file_and_the_next_one_stores_its_rows() {
         apply(&machine, 1_000..1_048, true);
         apply(&machine, [0], false);
         disk.journal.flush().unwrap();
-        // The first part of its file fits.
+        // The first part of its file fits. The limit is set after the store has looked for one.
+        disk.look_for_quota().unwrap();
         set_limit(&volume, Some(volume.used_bytes() + 2_500_000));
         assert_eq!(disk.checkpoint(), Ok(false));
         assert_eq!((sorted_files().len(), current(&machine).len()), (1, 50));

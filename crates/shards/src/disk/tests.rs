@@ -248,7 +248,7 @@ fn a_replica_that_has_accepted_a_later_membership_is_not_deleted_by_an_old_claim
     assert!(machine.log.close_if_removed_at(6));
     machine.log.write(LogWrite::Append(vec![entry(6)]), None);
     disk.journal.flush().unwrap();
-    disk.journal.drain().unwrap();
+    disk.journal.drain(None).unwrap();
     let stored = disk.journal.state(machine.rows.stored().id).unwrap();
     assert_eq!(stored.last.unwrap().index, 5, "a closed log stores nothing");
 }

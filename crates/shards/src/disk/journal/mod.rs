@@ -21,6 +21,8 @@ use tokio::sync::Notify;
 pub(crate) use self::queue::Backlog;
 use self::queue::Queue;
 use super::health::{Broken, Health, describe};
+use super::quota::Quota;
+use super::space;
 use crate::format::{Doubt, encode};
 use crate::sync::locked;
 
@@ -159,11 +161,11 @@ impl Journal {
     /// When this returns, all that was pushed before can be read. Flushes wait only for its last, small commit. It blocks.
     ///
     /// It also enlarges a log that fills quickly.
-    pub(crate) fn drain(&self) -> Result<(), Broken> {
+    pub(super) fn drain(&self, quota: Option<Quota>) -> Result<(), Broken> {
         let _draining = locked(&self.draining);
         self.flush()?;
         let mut writer = locked(&self.writer);
-        let capacity = writer.next_capacity();
+        let capacity = writer.next_capacity(quota);
         if writer.is_used(8) {
             let committed = self.commit_logged(writer)?;
             writer = locked(&self.writer);
@@ -353,11 +355,11 @@ impl Writer {
     }
 
     /// A log that is half full has forced an early checkpoint. It grows, but only on a volume with much room.
-    fn next_capacity(&self) -> u64 {
+    fn next_capacity(&self, quota: Option<Quota>) -> u64 {
         let capacity = self.file.log.capacity_bytes();
         let larger = (capacity * 4).min(LOG_BYTES_MAX).max(capacity);
-        let has_room =
-            || storage::free_space(&self.file.path).is_ok_and(|space| space.available_bytes / 64 >= larger);
+        let folder = self.file.path.parent().expect("the log is in the store's folder");
+        let has_room = || space::of(folder, quota).is_ok_and(|space| space.available_bytes / 64 >= larger);
         if larger > capacity && self.has_filled && has_room() { larger } else { capacity }
     }
 }

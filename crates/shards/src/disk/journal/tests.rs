@@ -39,7 +39,7 @@ fn a_log_that_fills_quickly_grows_if_the_volume_has_room_and_shrinks_again() {
         append(&disk, &machine, 129);
         disk.journal.shrink_log().unwrap();
         assert_eq!((capacity(), machine.log.recent().len()), (1 << 20, 129));
-        disk.journal.drain().unwrap();
+        disk.journal.drain(None).unwrap();
         assert_eq!(disk.journal.read(machine.rows.stored().id, 129..130).unwrap(), [entry(129)]);
     }
 }
@@ -86,7 +86,7 @@ fn flushes_during_a_drain_are_kept_whether_or_not_they_fill_the_log() {
         let committed = disk.journal.commit_logged(locked(&disk.journal.writer)).unwrap();
         (41..=last).for_each(|index| append(&disk, &machine, index));
         locked(&disk.journal.writer).forget(committed);
-        disk.journal.drain().unwrap();
+        disk.journal.drain(None).unwrap();
         let entries = disk.journal.read(machine.rows.stored().id, 0..999).unwrap();
         assert_eq!(entries, Vec::from_iter((1..=last).map(entry)));
     }

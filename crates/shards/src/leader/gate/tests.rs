@@ -48,7 +48,7 @@ fn successor(rows: &Arc<Rows>, health: &Health, generation: u64) -> Gate<Waits> 
 }
 
 fn apply(gate: &mut Gate<Waits>, Entry(entry): Entry) -> Vec<Waits> {
-    entry.into_iter().for_each(|entry| gate.rows.overwrite(postcard::from_bytes(&entry).unwrap()));
+    entry.into_iter().for_each(|entry| gate.rows.apply_without_log(postcard::from_bytes(&entry).unwrap()));
     gate.committed()
 }
 
