@@ -4,12 +4,15 @@
 //! because a new collection does not know its server yet.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::effects::{Effect, SentType};
+use crate::effects::Effect;
 use crate::error::Error;
-use crate::format::wire::TURN_BYTES_MAX;
+use crate::format::registers::without_names;
+use crate::format::rows::reminders::Scheduled;
+use crate::format::wire::{Message, TURN_BYTES_MAX};
 
 /// The bytes of one handler. They stop changing once they are over the limit.
 #[derive(Default)]
@@ -45,16 +48,44 @@ pub(crate) fn spend(content_bytes: usize) -> usize {
     bytes
 }
 
-/// Counts the least that an effect stores.
-pub(crate) fn spend_on(effect: &Effect) {
-    let content_bytes = match effect {
-        Effect::Emit(_, value, compact) => compact.iter().map(Bytes::len).fold(value.len(), usize::min),
-        Effect::Send(sent, SentType { transcoder: Some(_), .. }) => sent.message.body.len(),
-        // A register's write may lose its names, and a reminder may replace another.
-        Effect::Send(..) | Effect::Remind(..) => 0,
-        _ => return,
-    };
-    spend(content_bytes);
+/// The effects of a running turn, which count by the least that they store.
+#[derive(Default)]
+pub(crate) struct HeldEffects {
+    /// The last effect for each name.
+    reminders: BTreeMap<String, Option<Scheduled>>,
+    others: Vec<Effect>,
+}
+
+impl HeldEffects {
+    pub(crate) fn push(&mut self, effect: Effect) {
+        let content_bytes = match effect {
+            Effect::Remind(name, reminder) => return self.set_reminder(name, reminder),
+            Effect::Emit(_, ref value, ref compact) => {
+                compact.iter().map(Bytes::len).fold(value.len(), usize::min)
+            }
+            // A register's write may lose its names.
+            Effect::Send(Message { ref message, .. }, _) => {
+                without_names(message).map_or(message.body.len(), |plain| plain.body.len())
+            }
+            _ => return self.others.push(effect),
+        };
+        spend(content_bytes);
+        self.others.push(effect);
+    }
+
+    fn set_reminder(&mut self, name: String, reminder: Option<Scheduled>) {
+        let bytes = |reminder: Option<&Scheduled>| reminder.map_or(0, |set| set.message.body.len());
+        if let Some(replaced) = self.reminders.get(&name) {
+            free(cost(bytes(replaced.as_ref())));
+        }
+        spend(bytes(reminder.as_ref()));
+        self.reminders.insert(name, reminder);
+    }
+
+    pub(crate) fn into_effects(self) -> impl Iterator<Item = Effect> {
+        let reminders = self.reminders.into_iter().map(|(name, reminder)| Effect::Remind(name, reminder));
+        reminders.chain(self.others)
+    }
 }
 
 pub(crate) fn free(bytes: usize) {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use durable::macros::Wire;
-use durable::names::{EventStream, Field, Server};
+use durable::names::{EventStream, Field, Register, Server};
 use durable::{ChangeBatch, DurableCx, Error, Feed, Kind, Log, Map, RowChange, Store, Stream, field};
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ use super::one_seed::in_a_world;
 const ITEMS: Server<Item> = Server::named("items");
 const ROWS: Field<Map<u64, String>> = field!(ITEMS, rows);
 const EVENTS: EventStream<String> = EventStream::named("events");
+const NAMES: Register<String> = Register::named("names");
 
 #[derive(Default, Serialize, Deserialize, Wire)]
 struct Item {
@@ -32,6 +33,9 @@ enum Flood {
     NewMap,
     Log,
     Events,
+    Reminders,
+    Registers,
+    OneReminder,
     TrimmedLog,
     ReplacedMap,
 }
@@ -66,6 +70,9 @@ impl Item {
                 Flood::NewMap => drop(new.insert(row, value).await),
                 Flood::Log => drop(self.log.push(value)),
                 Flood::Events => cx.emit("events", &value),
+                Flood::Reminders => cx.remind(&row.to_string(), 600 * SECOND, ItemWrite { text: value }),
+                Flood::OneReminder => cx.remind("one", 600 * SECOND, ItemWrite { text: value }),
+                Flood::Registers => NAMES.set(cx, &row.to_string(), &value),
                 Flood::TrimmedLog => {
                     self.log.push(value);
                     self.log.keep_last(2);
@@ -85,6 +92,7 @@ impl Item {
 fn with_feeds() -> Build {
     Arc::new(|app| {
         EVENTS.declare(&app.member, Stream::new())?;
+        NAMES.declare(&app.member);
         ITEMS.changes().declare(&app.member, Feed::new())?;
         ROWS.changes().declare(&app.member, Feed::new())?;
         let words = |item: &Item| Vec::from_iter((0..60).map(|n| format!("{n} {:.900}", item.text)));
@@ -214,14 +222,16 @@ fn a_turn_fails_as_soon_as_it_holds_too_much() {
     on_build(1, with_feeds(), |site| async move {
         site.with(async |store| {
             let item = store.get(ITEMS).key("a");
-            for how in [Flood::Map, Flood::NewMap, Flood::Log, Flood::Events] {
+            for how in
+                [Flood::Map, Flood::NewMap, Flood::Log, Flood::Events, Flood::Reminders, Flood::Registers]
+            {
                 let refused = item.flood(how).await;
                 assert!(
                     matches!(refused, Err(Error::TooLarge { bytes: ..3_000_000, .. })),
                     "{how:?}: {refused:?}"
                 );
             }
-            for how in [Flood::TrimmedLog, Flood::ReplacedMap] {
+            for how in [Flood::TrimmedLog, Flood::ReplacedMap, Flood::OneReminder] {
                 item.flood(how).await.unwrap();
             }
         })
