@@ -6,6 +6,8 @@ use bytes::Bytes;
 use keyed::Key;
 use shards::rows::Span;
 
+use crate::format::rows::streams::StoredEvent;
+
 /// Those of one shard. Their number is bounded by its backlog of clean-up, and by the limits of its feeds.
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
@@ -18,6 +20,8 @@ pub(super) struct Leftovers {
 struct Feed {
     /// The first event that a consumer needs. An outside reader needs none, because it scans a restored store.
     needed: u64,
+    /// The version at which it last began. It has missed the deletions while it was off, so all earlier changes are omitted.
+    epoch: Option<u64>,
     /// The number of each key's last deletion from there on.
     deletions: BTreeMap<Key, u64>,
 }
@@ -36,8 +40,8 @@ impl Leftovers {
         next.is_some_and(|span| span.from <= row)
     }
 
-    pub(super) fn add_feed(&mut self, name: &str, needed: u64) {
-        self.feeds.insert(name.to_owned(), Feed { needed, deletions: BTreeMap::new() });
+    pub(super) fn add_feed(&mut self, name: &str, needed: u64, epoch: Option<u64>) {
+        self.feeds.insert(name.to_owned(), Feed { needed, epoch, deletions: BTreeMap::new() });
     }
 
     pub(super) fn add_deletion(&mut self, feed: &str, key: Key, number: u64) {
@@ -46,10 +50,12 @@ impl Leftovers {
         }
     }
 
-    /// Whether it is a change that every consumer has had, or that a deletion follows.
-    pub(super) fn has_event(&self, stream: &str, key: &Key, number: u64) -> bool {
+    /// Whether it is a change that every consumer has had, or that a deletion may follow.
+    pub(super) fn has_event(&self, stream: &str, event: &StoredEvent, number: u64) -> bool {
         self.feeds.get(stream).is_some_and(|feed| {
-            number < feed.needed || feed.deletions.get(key).is_some_and(|deletion| number < *deletion)
+            number < feed.needed
+                || feed.epoch.is_none_or(|epoch| event.serial < epoch)
+                || feed.deletions.get(&event.key).is_some_and(|deletion| number < *deletion)
         })
     }
 }

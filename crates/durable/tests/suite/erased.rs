@@ -63,6 +63,29 @@ fn a_backup_has_the_changes_that_a_consumer_lacks_except_those_before_a_deletion
 }
 
 #[test]
+fn a_backup_omits_the_changes_of_a_key_that_was_deleted_while_its_feed_was_off() {
+    let build = |has_feed: bool| -> Build {
+        Arc::new(move |app| {
+            if has_feed {
+                let feed = Feed::new().consumer("mirror", |_| std::future::ready(Err("it is down")));
+                PEOPLE.changes().declare(&app.member, feed)?;
+            }
+            Ok(PEOPLE.declare(&app.member, Kind::default())?)
+        })
+    };
+    on_build(1, build(true), move |site| async move {
+        site.world.run_for(SECOND).await;
+        site.with(async |store| store.get(PEOPLE).key("7").rename("secret".to_owned(), 0).await).await?;
+        site.switch_to(build(false)).await;
+        site.with(async |store| store.get(PEOPLE).key("7").delete().await).await?;
+        assert!(!has(&site.backup().await.0, "secret"));
+        site.switch_to(build(true)).await;
+        assert!(!has(&site.backup().await.0, "secret"));
+        Ok(())
+    });
+}
+
+#[test]
 fn a_backup_omits_the_rows_that_wait_for_their_clean_up() {
     let build: Build = Arc::new(|app| Ok(PEOPLE.declare(&app.member, Kind::default())?));
     on_build(1, build, |site| async move {
