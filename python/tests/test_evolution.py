@@ -17,7 +17,7 @@ from typing import Any, Literal
 import pydantic
 import pytest
 
-from clusterluck import CallFailed, Durable, Error, Log, Map, Turn, _client, _durable, aio
+from clusterluck import CallFailed, Durable, Error, Log, Map, Turn, _blocking, aio
 from clusterluck._unknown import Unknown
 from conftest import NodeOf
 
@@ -265,17 +265,17 @@ def test_a_write_that_loses_every_race_keeps_the_latest_field(
         colours.append(f"shade {len(colours)}")
         assert len(colours) < 10, "the write starves"
         with monkeypatch.context() as undisturbed:
-            undisturbed.setattr(_durable, "run", run)
+            undisturbed.setattr(_blocking, "_run", run)
             new.set("a", NewItem(1, colours[-1]))
         return run(job)
 
-    run = _durable.run
+    run = _blocking._run
     colours: list[str] = []
     with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
         node.wait_for_store(PATIENCE)
         old, new = node.registers("raced", Item), node.registers("raced", NewItem)
         with monkeypatch.context() as racing:
-            racing.setattr(_durable if way == "set" else _client, "run", run_after_a_newer_build)
+            racing.setattr(_blocking, "_run", run_after_a_newer_build)
             if way == "set":
                 old.set("a", Item(2), idempotency_key=idempotency_key)
             else:

@@ -10,7 +10,7 @@ from clusterluck import aio
 from clusterluck._changes import ChangeBatch, Changed, ChangeReader, Feed, RowChange, RowRemoved, RowsDropped, RowSet
 from clusterluck._client import Client, KeyedServer
 from clusterluck._collections import Log, Map
-from clusterluck._durable import Durable, DurableServer, Missed, Registers
+from clusterluck._durable import Durable, DurableServer, Registers
 from clusterluck._errors import (
     Backlog,
     CallFailed,
@@ -34,7 +34,7 @@ from clusterluck._node import Node
 from clusterluck._operating import QueueLimits, QueueSummary, Resumed, Tally, TenantSummary
 from clusterluck._queues import Queue
 from clusterluck._reading import Reader, StreamEvent
-from clusterluck._registers import Register
+from clusterluck._registers import Missed, Register
 from clusterluck._runs import JournalEntry, ListedRun, Overlap, PastRun, PendingOperation, Progress, RunStatus, RunSummary, ScheduleSummary
 from clusterluck._tables import Table
 from clusterluck._transactions import Part

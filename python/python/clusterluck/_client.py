@@ -6,15 +6,14 @@ from collections.abc import Iterable, Iterator
 from types import TracebackType
 from typing import Any, TypeVar, overload
 
-from clusterluck import _environment, _native, _values
-from clusterluck._durable import Durable, Registers, run
-from clusterluck._durable import stream as read_stream
+from clusterluck import _blocking, _durable_requests, _environment, _native, _values
+from clusterluck._durable import Durable, Registers
 from clusterluck._events import Event, stream
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT, Base, To, place, settings, texts
 from clusterluck._reading import Reader, StreamEvent
 from clusterluck._threads import this_thread
-from clusterluck._transactions import Part, Transaction
+from clusterluck._transactions import Part
 from clusterluck._queues import Queue
 from clusterluck._workflows import Workflows
 
@@ -110,11 +109,11 @@ class Caller(Base):
 
     def skip_event(self, stream: str, consumer: str, event: str) -> bool:
         """Lets a consumer go on without the event of this id, which it never gets. `False` unless that is its next."""
-        return run(self._store.skip_event(stream, consumer, event)) == "true"
+        return _blocking.result(_durable_requests.skip_event(self._store, stream, consumer, event))
 
     def rescan(self, feed: str, consumer: str) -> None:
         """Has a consumer get all keys again. `feed` is `invoices/changes`, or `invoices/changes/lines` for a collection."""
-        run(self._store.rescan(feed, consumer))
+        _blocking.result(_durable_requests.rescan(self._store, feed, consumer))
 
     @overload
     def registers(self, name: str, of: type[T]) -> Registers[T]: ...
@@ -140,7 +139,7 @@ class Caller(Base):
         It waits for new events, or ends after the stored ones without `wait`. Iterating raises `Gap` if events were dropped
         before they were read, and the same reader then continues.
         """
-        return read_stream(self, name, of, after, wait)
+        return _blocking.reader(self, _durable_requests.stream(self._store, name, of, after, wait))
 
     def atomically(
         self, parts: Iterable[Part], *, idempotency_key: str | None = None, timeout: float = TIMEOUT
@@ -151,12 +150,11 @@ class Caller(Base):
         `Err`, or if a register has another version. Nothing is committed then. After any other `CallFailed`,
         `executed` says whether it may have committed. `idempotency_key` is as for a call, and also keeps a refusal.
         """
-        transaction = Transaction(self._store, parts, idempotency_key, timeout)
-        return transaction.results(run(transaction.job))
+        return _blocking.result(_durable_requests.atomically(self._store, parts, idempotency_key, timeout))
 
     def wait_for_store(self, within: float) -> None:
         """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""
-        run(self._store.ready(within))
+        _blocking.result(_durable_requests.wait_for_store(self._store, within))
 
     def events(self) -> Iterator[Event]:
         """Yields the cluster's events from now on. A node reports its own events, and a client those of one member."""

@@ -1,9 +1,9 @@
 """The queues of workflows, for callers that wait for their results."""
 
-from clusterluck import _native, _operating
-from clusterluck._durable import run
+from clusterluck import _blocking, _native
 from clusterluck._operating import QueueSummary, Rate
 from clusterluck._peer import Base
+from clusterluck._workflow_requests import QueueRequests
 
 
 class Queue:
@@ -13,23 +13,19 @@ class Queue:
     """
 
     def __init__(self, caller: Base, name: str) -> None:
-        self._caller, self._name = caller, name
-
-    @property
-    def _queue(self) -> _native.Queue:
-        return _native.Queue(self._caller._native, self._name)
+        self._requests = QueueRequests(lambda: _native.Queue(caller._native, name))
 
     def describe(self) -> QueueSummary:
         """Its limits, and how many hold or await its permits."""
-        return _operating.queue(run(self._queue.describe()))
+        return _blocking.result(self._requests.describe())
 
     def pause(self) -> QueueSummary:
         """It grants no further permits."""
-        return _operating.queue(run(self._queue.set_paused(True)))
+        return _blocking.result(self._requests.set_paused(True))
 
     def resume(self) -> QueueSummary:
         """Ends a pause."""
-        return _operating.queue(run(self._queue.set_paused(False)))
+        return _blocking.result(self._requests.set_paused(False))
 
     def set_limits(
         self,
@@ -40,18 +36,18 @@ class Queue:
         rate_per_tenant: Rate | None = None,
     ) -> QueueSummary:
         """Overrides the limits that are given. A rate is permits and seconds, such as `(100, 60)`."""
-        return _operating.queue(run(self._queue.set_limits(None, (concurrency, rate), (per_tenant, rate_per_tenant))))
+        return _blocking.result(self._requests.set_limits(concurrency, rate, per_tenant, rate_per_tenant))
 
     def set_tenant_limits(
         self, tenant: str, *, concurrency: int | None = None, rate: Rate | None = None
     ) -> QueueSummary:
         """Gives one tenant its own limits, in place of those for each tenant."""
-        return _operating.queue(run(self._queue.set_limits(tenant, (concurrency, rate), (None, None))))
+        return _blocking.result(self._requests.set_tenant_limits(tenant, concurrency, rate))
 
     def reset_limits(self) -> QueueSummary:
         """Returns to the declared limits. Those of single tenants stay."""
-        return _operating.queue(run(self._queue.reset_limits(None)))
+        return _blocking.result(self._requests.reset_limits(None))
 
     def reset_tenant_limits(self, tenant: str) -> QueueSummary:
         """Removes the own limits of a tenant."""
-        return _operating.queue(run(self._queue.reset_limits(tenant)))
+        return _blocking.result(self._requests.reset_limits(tenant))

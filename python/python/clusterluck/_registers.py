@@ -25,6 +25,11 @@ class Register(Generic[T]):
     """Identifies the write, for `if_version`. Later writes have higher versions. It is 0 without a value."""
 
 
+@dataclass(frozen=True)
+class Missed:
+    """A watch may have missed changes, because a leader has changed or the watcher was slow. Scan the keys again."""
+
+
 def expected(if_version: int | None, if_absent: bool) -> int | None:
     """The version that a write expects."""
     if if_absent and if_version is not None:

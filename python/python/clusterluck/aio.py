@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from types import TracebackType
 from typing import Any, Generic, TypeVar, overload
 
-from clusterluck import _aio_durable, _client, _native, _node, _tables, _values
+from clusterluck import _awaiting, _client, _durable_requests, _native, _node, _tables, _values
 from clusterluck._aio_durable import Durable as Durable
 from clusterluck._aio_durable import DurableServer as DurableServer
 from clusterluck._aio_durable import Registers as Registers
@@ -25,7 +25,7 @@ from clusterluck._reading import AsyncReader as AsyncReader
 from clusterluck._reading import StreamEvent
 from clusterluck._signals import POLL, stop_signals
 from clusterluck._tables import Found, Key
-from clusterluck._transactions import Part, Transaction
+from clusterluck._transactions import Part
 
 T = TypeVar("T")
 Self = TypeVar("Self", bound="Caller")
@@ -156,11 +156,11 @@ class Caller:
 
     async def skip_event(self, stream: str, consumer: str, event: str) -> bool:
         """Lets a consumer go on without the event of this id, which it never gets. `False` unless that is its next."""
-        return await self._wait(self._store().skip_event(stream, consumer, event).begin) == "true"
+        return await _awaiting.result(self._wait, _durable_requests.skip_event(self._store(), stream, consumer, event))
 
     async def rescan(self, feed: str, consumer: str) -> None:
         """Has the consumer of a feed get all keys again. As `clusterluck.Client.rescan`."""
-        await self._wait(self._store().rescan(feed, consumer).begin)
+        await _awaiting.result(self._wait, _durable_requests.rescan(self._store(), feed, consumer))
 
     @overload
     def registers(self, name: str, of: type[T]) -> Registers[T]: ...
@@ -182,18 +182,18 @@ class Caller:
         self, name: str, of: Any = Any, *, after: str | None = None, wait: bool = True
     ) -> AsyncReader[StreamEvent[Any]]:
         """The events of a stream, for `async for`. As `clusterluck.Client.stream`."""
-        return _aio_durable.stream(self._wait, self._store().events(name, after, wait), of, after)
+        return _awaiting.reader(self._wait, _durable_requests.stream(self._store(), name, of, after, wait))
 
     async def atomically(
         self, parts: Iterable[Part], *, idempotency_key: str | None = None, timeout: float = TIMEOUT
     ) -> list[Any]:
         """As `clusterluck.Client.atomically`. A cancelled transaction may still commit, once."""
-        transaction = Transaction(self._store(), parts, idempotency_key, timeout)
-        return transaction.results(await self._wait(transaction.job.begin))
+        request = _durable_requests.atomically(self._store(), parts, idempotency_key, timeout)
+        return await _awaiting.result(self._wait, request)
 
     async def wait_for_store(self, within: float) -> None:
         """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""
-        await self._wait(self._store().ready(within).begin)
+        await _awaiting.result(self._wait, _durable_requests.wait_for_store(self._store(), within))
 
     async def events(self) -> AsyncIterator[Event]:
         """Yields the cluster's events as a member reports them, starting at the first iteration."""
