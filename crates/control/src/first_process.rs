@@ -2,7 +2,7 @@
 //!
 //! Linux discards a signal for process 1 unless that has a handler. This module's handler stands in for the default action, and
 //! yields to every other handler, whether that is installed before or after it. tokio and signal-hook cannot do that: their
-//! listeners share one handler, and none can learn whether the program has another. So this is the libraries' only unsafe code.
+//! listeners share one handler, and none can learn whether the program has another. So it needs unsafe code.
 
 /// In process 1, lets SIGTERM, SIGINT and SIGHUP end the process while the program neither handles nor ignores them. The exit code is
 /// the one that a shell reports for the signal. In other processes it does nothing.

@@ -117,7 +117,7 @@ impl Attempt {
 
     /// Starts a process that is killed when this attempt must stop or has returned. The attempt ends only after its exit.
     ///
-    /// On Linux and macOS it gets a process group, so its own children end with it. If the worker itself is killed, only a supervisor such as systemd or a container ends them.
+    /// On Linux and macOS it gets its own session, so its children end with it, and no terminal can stop it. If the worker itself is killed, only a supervisor such as systemd or a container ends them.
     ///
     /// ```
     /// use std::process::Command;

@@ -156,8 +156,21 @@ mod platform {
 
     use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
+    /// The process leads a new session, and so a new group. A group in the worker's session would be in the background of the
+    /// worker's terminal, which stops a process that reads from it or sets its modes.
+    #[expect(unsafe_code, reason = "`CommandExt::setsid` is unstable")]
     pub(super) fn spawn(command: &mut Command) -> io::Result<Child> {
-        command.process_group(0).spawn()
+        // SAFETY: between `fork` and `exec` it makes only system calls, which take no pointers, allocate nothing and lock nothing.
+        unsafe {
+            command.pre_exec(|| {
+                // The leader of a group cannot start a session, so it leaves a group that the caller has asked for.
+                libc::setpgid(0, libc::getpgid(libc::getppid()));
+                // It fails only if the process leads a group already, as after this hook from an earlier use of the command.
+                libc::setsid();
+                Ok(())
+            });
+        }
+        command.spawn()
     }
 
     /// It does not reap the process.

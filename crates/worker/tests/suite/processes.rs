@@ -2,6 +2,7 @@
 #![cfg(unix)]
 
 use std::io::{BufRead, BufReader};
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use clusterluck::app::prelude::*;
@@ -53,6 +54,29 @@ async fn a_process_and_its_children_are_killed_when_their_attempt_must_stop() {
         assert_eq!(end_of(&node, "a").await, Status::Cancelled);
         notes.wait_for("ended");
     }
+}
+
+/// A terminal stops only the processes of its own session.
+#[cfg(any(target_os = "linux", target_os = "macos"))]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_process_leads_its_own_session() {
+    let notes = Notes::default();
+    let shared = notes.clone();
+    let worker = Worker::new().blocking(ENCODE, move |(), attempt| {
+        let mut plain = Command::new("sleep");
+        let mut with_group = Command::new("sleep");
+        for command in [plain.arg("300"), with_group.arg("300").process_group(0)] {
+            for _use_of_the_command in 0..2 {
+                let process = rustix::process::Pid::from_raw(attempt.spawn(command)?.id().try_into()?);
+                let leads = rustix::process::getsid(process).ok() == process;
+                shared.add(if leads { "+" } else { "-" });
+            }
+        }
+        Ok(())
+    });
+    let (node, _folder) = start(app(worker), &notes).await;
+    assert_eq!(end_of(&node, "a").await, Status::Completed);
+    assert_eq!(notes.all(), "++++");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
