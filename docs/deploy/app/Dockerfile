@@ -12,6 +12,7 @@ ARG BIN
 RUN cargo install --locked --path . ${BIN:+--bin "$BIN"} --root /out && mv /out/bin/* /out/app
 
 FROM debian:bookworm-slim
+RUN apt-get update && apt-get install --yes --no-install-recommends tini && rm -r /var/lib/apt/lists/*
 # A new volume takes the owner of its folder in the image.
 RUN groupadd --gid 7022 clusterluck && useradd --uid 7022 --gid 7022 --create-home clusterluck \
     && install -d -o 7022 -g 7022 -m 0700 /data /archive
@@ -26,4 +27,6 @@ ENV CLUSTERLUCK_DATA_DIR=/data/node
 VOLUME /data
 EXPOSE 7022 9122
 STOPSIGNAL SIGTERM
+# It reaps the processes that a killed task leaves behind, and forwards signals.
+ENTRYPOINT ["tini", "-s", "--"]
 CMD ["app"]

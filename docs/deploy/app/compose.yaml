@@ -3,7 +3,7 @@ x-node: &node
   image: ${COMPOSE_PROJECT_NAME}-app
   # The service `ash` builds the image, and the others use it.
   pull_policy: never
-  # Signals then also end your program before it has started its node.
+  # With any image, it reaps the processes that a killed task leaves behind.
   init: true
   restart: unless-stopped
   # Longer than CLUSTERLUCK_GRACE.

@@ -70,6 +70,8 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
+      # With any image, the pod's own process 1 then reaps the processes that a killed task leaves behind.
+      shareProcessNamespace: true
       # Longer than CLUSTERLUCK_GRACE.
       terminationGracePeriodSeconds: 60
       affinity:

@@ -21,6 +21,8 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
+      # With any image, the pod's own process 1 then reaps the processes that a killed task leaves behind.
+      shareProcessNamespace: true
       # Longer than the timeout of the longest task. A worker exits as soon as its tasks have ended.
       terminationGracePeriodSeconds: 3900
       securityContext:

@@ -129,6 +129,25 @@ fn the_manifests_send_requests_only_to_ready_pods_and_use_no_public_name() {
     }
 }
 
+/// The children of a killed process pass to process 1. An app's nodes may run tasks too.
+#[test]
+fn no_container_has_a_worker_as_its_first_process() {
+    for path in ["docs/deploy/app/Dockerfile", "crates/cli/template/Dockerfile.in"] {
+        let file = read(path);
+        let (_, image) = file.rsplit_once("\nFROM ").unwrap();
+        assert!(image.contains("--no-install-recommends tini "), "{path}");
+        assert_eq!(values(image, "ENTRYPOINT "), [r#"["tini", "-s", "--"]"#], "{path}");
+    }
+    for path in ["docs/deploy/app/kubernetes.yaml", "docs/deploy/app/workers.yaml"] {
+        let pod = section(&read(path), "    spec:");
+        assert_eq!(values(&pod, "shareProcessNamespace: "), ["true"], "{path}");
+    }
+    let compose = read("docs/deploy/app/compose.yaml");
+    for service in ["x-node:", "  worker:"] {
+        assert_eq!(values(&section(&compose, service), "init: "), ["true"], "{service}");
+    }
+}
+
 #[tokio::test]
 async fn the_unit_runs_a_store_on_the_mounts_that_it_waits_for() {
     let unit = read("docs/deploy/clusterluck.service") + &read("docs/deploy/app.conf");
