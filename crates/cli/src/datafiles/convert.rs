@@ -14,7 +14,7 @@ use super::numbers::{self, Mark};
 use super::records::{self, Cell, Column, ROUNDED, Record};
 use super::shape::{self, Shape};
 use super::times::{Calendar, DateOrder};
-use super::{Fault, VALUE, is_same_name, position_of};
+use super::{Fault, Misfit, VALUE, is_same_name, position_of};
 
 /// What the options say about the cells of a file.
 #[derive(Debug, Clone, Default)]
@@ -115,7 +115,7 @@ impl Converter {
     pub(crate) fn entry(&mut self, column: &Column, line: u64, of: &Structure) -> Result<Tree, Fault> {
         self.line = line;
         let value = self.cell(&column.cell, of, Place::Entry);
-        value.map_err(|reason| Fault::new(line, shortened(&reason)).in_column(&column.name))
+        value.map_err(|misfit| Fault::new(line, shortened(&misfit.reason)).in_column(&column.name))
     }
 
     /// What else a cell may mean, whose first reading a type without a description has rejected.
@@ -145,8 +145,7 @@ impl Converter {
                 Ok(tree)
                     if Some(&tree) == first.as_ref() && columns::of_untyped_time(cell.text()).is_none() => {}
                 Ok(tree) => readings.values.insert(0, Some(tree)),
-                // It would be a number or a time, with an option.
-                Err(reason) if reason.contains("give --") => readings.reason = Some(shortened(&reason)),
+                Err(misfit) if misfit.needs_option => readings.reason = Some(shortened(&misfit.reason)),
                 Err(_) => {}
             }
         }
@@ -162,7 +161,7 @@ impl Converter {
     /// A cell whose type has turned out to be a decimal.
     pub(crate) fn as_decimal(&mut self, cell: &Cell, line: u64) -> Result<Tree, String> {
         self.line = line;
-        self.cell(cell, &Structure::Decimal, Place::Column)
+        Ok(self.cell(cell, &Structure::Decimal, Place::Column)?)
     }
 
     fn part(
@@ -247,13 +246,13 @@ impl Converter {
             _ if is_json => Cell::Json(name.to_owned()),
             _ => Cell::Text(name.to_owned()),
         };
-        self.cell(&cell, of, Place::Nested)
+        Ok(self.cell(&cell, of, Place::Nested)?)
     }
 
-    fn cell(&mut self, cell: &Cell, of: &Structure, place: Place) -> Result<Tree, String> {
+    fn cell(&mut self, cell: &Cell, of: &Structure, place: Place) -> Result<Tree, Misfit> {
         let (text, trimmed) = (cell.text(), cell.text().trim());
         let is_compound = !matches!(cell, Cell::Text(_)) && trimmed.starts_with(['[', '{']);
-        let wrong = |reason: &str| format!("`{text}` {reason}");
+        let wrong = |reason: &str| Misfit::from(reason.to_owned()).of_cell(text);
         if place != Place::Nested {
             self.is_in_csv = matches!(cell, Cell::Csv(..));
         }
@@ -262,7 +261,7 @@ impl Converter {
             Structure::Option(_) | Structure::Unit | Structure::Any if cell.is_null() => Ok(Tree::Null),
             Structure::Option(inner) => match (cell, &**inner) {
                 (_, Structure::Option(_) | Structure::Unit) if is_compound && is_some(trimmed) => {
-                    json(trimmed)
+                    Ok(json(trimmed)?)
                 }
                 (Cell::Csv(..), Structure::Text | Structure::Any | Structure::Option(_)) => {
                     self.cell(cell, inner, place)
@@ -270,34 +269,34 @@ impl Converter {
                 (Cell::Csv(..), _) if trimmed.is_empty() => Ok(Tree::Null),
                 _ => self.cell(cell, inner, place),
             },
-            _ if cell.is_null() => Err("it is empty or null, and needs a value".to_owned()),
+            _ if cell.is_null() => Err("it is empty or null, and needs a value".into()),
             Structure::Text if !matches!(cell, Cell::Json(_)) => Ok(Tree::Text(text.to_owned())),
-            Structure::Any => self.untyped(cell),
+            Structure::Any => Ok(self.untyped(cell)?),
             Structure::Text if !is_compound => Err(wrong("is not a text: put it in quotes")),
             Structure::Unit => Err(wrong("is not null")),
             Structure::Struct(_) | Structure::Map(..) | Structure::Enum(_)
                 if is_compound && trimmed.starts_with('{') =>
             {
-                self.object(trimmed, of)
+                Ok(self.object(trimmed, of)?)
             }
             Structure::List(_) | Structure::Tuple(_) if is_compound && trimmed.starts_with('{') => {
                 Err(wrong("is not a list in JSON: convert an array of PostgreSQL with `to_json`"))
             }
-            Structure::List(_) | Structure::Tuple(_) if is_compound => self.list(trimmed, of),
+            Structure::List(_) | Structure::Tuple(_) if is_compound => Ok(self.list(trimmed, of)?),
             Structure::Bytes if place == Place::Column => {
                 unhex(trimmed).map(Tree::Bytes).ok_or_else(|| wrong(NOT_BYTES))
             }
             // Such as bytes in a list, or a time in a struct. The type itself judges them.
-            _ if is_compound => json(trimmed),
+            _ if is_compound => Ok(json(trimmed)?),
             Structure::Bool => {
                 boolean(trimmed).map(Tree::Bool).ok_or_else(|| wrong("is not `true` or `false`"))
             }
             Structure::Integer { min, max } => {
-                self.integer(cell, *min, *max).map_err(|reason| wrong(&reason))
+                self.integer(cell, *min, *max).map_err(|misfit| misfit.of_cell(text))
             }
-            Structure::F32 | Structure::F64 => self.float(cell, of).map_err(wrong),
-            Structure::Decimal => self.decimal(cell).map_err(wrong),
-            Structure::Time(kind) => self.time(text, *kind).map_err(|reason| wrong(&reason)),
+            Structure::F32 | Structure::F64 => self.float(cell, of).map_err(|misfit| misfit.of_cell(text)),
+            Structure::Decimal => self.decimal(cell).map_err(|misfit| misfit.of_cell(text)),
+            Structure::Time(kind) => self.time(text, *kind).map_err(|misfit| misfit.of_cell(text)),
             Structure::Bytes => bytes(trimmed).map(Tree::Bytes).ok_or_else(|| wrong(NOT_BYTES)),
             Structure::List(items)
                 if matches!(**items, Structure::Integer { max: 255, .. }) && unhex(trimmed).is_some() =>
@@ -331,8 +330,7 @@ impl Converter {
             return json(content);
         }
         if content.contains('.')
-            && self.number(cell, self.mark).map_err(|reason| format!("`{content}` {reason}"))?
-                != content.trim()
+            && self.number(cell, self.mark).map_err(|misfit| misfit.of_cell(content))? != content.trim()
         {
             return Ok(text());
         }
@@ -367,13 +365,13 @@ impl Converter {
             };
             items.push(
                 self.cell(cell, of, Place::Nested)
-                    .map_err(|reason| format!("in item {}: {reason}", at + 1))?,
+                    .map_err(|misfit| format!("in item {}: {}", at + 1, misfit.reason))?,
             );
         }
         Ok(Tree::List(items))
     }
 
-    fn number(&mut self, cell: &Cell, mark: Mark) -> Result<String, &'static str> {
+    fn number(&mut self, cell: &Cell, mark: Mark) -> Result<String, Misfit> {
         let text = cell.text();
         // A program has written a number of JSON, or the JSON in a cell of CSV, whatever the cells around it have.
         if matches!(cell, Cell::Json(_)) || (self.is_in_csv && matches!(cell, Cell::Text(_))) {
@@ -392,44 +390,44 @@ impl Converter {
         Ok(number.plain)
     }
 
-    fn decimal(&mut self, cell: &Cell) -> Result<Tree, &'static str> {
+    fn decimal(&mut self, cell: &Cell) -> Result<Tree, Misfit> {
         let number = self.number(cell, self.mark)?;
         // An export puts a decimal in quotes, and Python's may have an exponent.
         if matches!(cell, Cell::Csv(_, false)) && number.contains(['e', 'E']) {
-            return Err(ROUNDED);
+            return Err(ROUNDED.into());
         }
         Ok(Tree::Text(number))
     }
 
-    fn time(&mut self, text: &str, kind: TimeKind) -> Result<Tree, String> {
+    fn time(&mut self, text: &str, kind: TimeKind) -> Result<Tree, Misfit> {
         let time = self.declared.calendar.read(text, kind)?;
         if let Some(order) = Calendar::order_of(text) {
             let (first, line) = *self.order.get_or_insert((order, self.line));
             if first != order {
-                return Err(format!("has its day and month in another order than line {line}"));
+                return Err(format!("has its day and month in another order than line {line}").into());
             }
         }
         Ok(time)
     }
 
-    fn integer(&mut self, cell: &Cell, min: i128, max: u128) -> Result<Tree, String> {
+    fn integer(&mut self, cell: &Cell, min: i128, max: u128) -> Result<Tree, Misfit> {
         // Nobody writes the integer 1 as `1.000`.
         let number =
             self.number(cell, if self.mark == Mark::LikelyPoint { Mark::Unknown } else { self.mark })?;
         if number.contains(['e', 'E']) {
-            return Err("has an exponent, so it may have lost digits: write all of them".to_owned());
+            return Err("has an exponent, so it may have lost digits: write all of them".into());
         }
         let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
         match (whole.parse::<u128>(), whole.parse::<i128>()) {
-            _ if fraction.bytes().any(|digit| digit != b'0') => Err("is not a whole number".to_owned()),
+            _ if fraction.bytes().any(|digit| digit != b'0') => Err("is not a whole number".into()),
             (Ok(number), _) if number <= max => Ok(Tree::Unsigned(number)),
             (_, Ok(0)) => Ok(Tree::Unsigned(0)),
             (_, Ok(number)) if (min..0).contains(&number) => Ok(Tree::Negative(number)),
-            _ => Err(format!("is not between {min} and {max}")),
+            _ => Err(format!("is not between {min} and {max}").into()),
         }
     }
 
-    fn float(&mut self, cell: &Cell, of: &Structure) -> Result<Tree, &'static str> {
+    fn float(&mut self, cell: &Cell, of: &Structure) -> Result<Tree, Misfit> {
         let special = cell.text().trim().parse::<f32>().ok();
         let special = special.filter(|_| !cell.text().contains(|letter: char| letter.is_ascii_digit()));
         let float = match (special, of) {
@@ -440,7 +438,7 @@ impl Converter {
             }
             (None, _) => exact_float(&self.number(cell, self.mark)?).map(f64::to_bits).map(Tree::F64),
         };
-        float.ok_or("would be rounded: give only the digits that its float holds")
+        float.ok_or_else(|| "would be rounded: give only the digits that its float holds".into())
     }
 }
 
@@ -524,3 +522,22 @@ fn boolean(text: &str) -> Option<bool> {
 
 const NULL: &str = "it is null, and its field is no `Option`: --fill-nulls gives the field its default, or else the empty text";
 const BLANK: &str = "it may be null or the empty text: give `--null ''` or `--not-null ''`";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_cell_that_an_option_would_make_readable_asks_for_it() {
+        let reason = |text: &str| {
+            let cell = Cell::Csv(text.to_owned(), false);
+            Converter::new(Declared::default(), false).other_readings(&cell, 1).reason
+        };
+        for (text, option) in
+            [("1,234", "--decimal-mark"), ("01/02/2026", "--date-order"), ("2026-01-31 09:00", "--time-zone")]
+        {
+            assert!(reason(text).is_some_and(|reason| reason.contains(option)), "{text}");
+        }
+        assert_eq!(reason("we give -- you take"), None);
+    }
+}

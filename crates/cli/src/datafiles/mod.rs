@@ -26,6 +26,8 @@ pub(crate) mod table;
 mod tests;
 pub(crate) mod times;
 
+use std::borrow::Cow;
+
 /// The column with the key of a server.
 pub(crate) const KEY: &str = "key";
 /// The column with the key or the number of a collection's row.
@@ -53,6 +55,43 @@ impl Fault {
 
     pub(crate) fn in_column(self, column: &str) -> Self {
         Self { column: Some(column.to_owned()), ..self }
+    }
+}
+
+/// Why a cell is no value of a type.
+#[derive(Debug, PartialEq, Eq)]
+struct Misfit {
+    reason: Cow<'static, str>,
+    /// It would be one, with the option that the reason names.
+    needs_option: bool,
+}
+
+impl Misfit {
+    const fn without_option(reason: &'static str) -> Self {
+        Self { reason: Cow::Borrowed(reason), needs_option: true }
+    }
+
+    /// Puts the cell's text before the reason.
+    fn of_cell(self, text: &str) -> Self {
+        Self { reason: format!("`{text}` {}", self.reason).into(), ..self }
+    }
+}
+
+impl From<&'static str> for Misfit {
+    fn from(reason: &'static str) -> Self {
+        Self { reason: reason.into(), needs_option: false }
+    }
+}
+
+impl From<String> for Misfit {
+    fn from(reason: String) -> Self {
+        Self { reason: reason.into(), needs_option: false }
+    }
+}
+
+impl From<Misfit> for String {
+    fn from(misfit: Misfit) -> Self {
+        misfit.reason.into_owned()
     }
 }
 

@@ -1,5 +1,7 @@
 //! Numbers as people and spreadsheets write them: `1234.5`, `1,234.50`, `1.234,5` or `1 234,5`.
 
+use super::Misfit;
+
 /// A number as Rust parses it, and what its spelling shows about its file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Number {
@@ -18,7 +20,7 @@ pub(super) enum Mark {
 }
 
 /// The error says what the text is instead.
-pub(super) fn read(text: &str, mark: Mark) -> Result<Number, &'static str> {
+pub(super) fn read(text: &str, mark: Mark) -> Result<Number, Misfit> {
     let text = text.trim();
     let (sign, text) = match text.strip_prefix(['-', '\u{2212}']) {
         Some(magnitude) => ("-", magnitude),
@@ -26,7 +28,7 @@ pub(super) fn read(text: &str, mark: Mark) -> Result<Number, &'static str> {
     };
     let (digits, exponent) = text.split_at(text.find(['e', 'E']).unwrap_or(text.len()));
     if !exponent.is_empty() && exponent[1..].parse::<i16>().is_err() {
-        return Err(NO_NUMBER);
+        return Err(NO_NUMBER.into());
     }
     let is_doubtful = exponent.is_empty() && may_be_thousands(digits);
     let decimal_mark = match mark {
@@ -41,14 +43,14 @@ pub(super) fn read(text: &str, mark: Mark) -> Result<Number, &'static str> {
     let may_have_groups = (1..=3).contains(&plain.len()) && !plain.starts_with('0');
     for group in groups {
         if !may_have_groups || group.len() != 3 {
-            return Err(NO_NUMBER);
+            return Err(NO_NUMBER.into());
         }
         plain += group;
     }
     if plain.len() + fraction.len() == 0
         || !plain.bytes().chain(fraction.bytes()).all(|digit| digit.is_ascii_digit())
     {
-        return Err(NO_NUMBER);
+        return Err(NO_NUMBER.into());
     }
     let [zero, point] = [if plain.is_empty() { "0" } else { "" }, if fraction.is_empty() { "" } else { "." }];
     Ok(Number {
@@ -79,13 +81,14 @@ fn mark_of(digits: &str) -> char {
 
 const SEPARATORS: [char; 8] = ['.', ',', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '\u{2019}'];
 const NO_NUMBER: &str = "is not a number";
-const AMBIGUOUS: &str = "may have a decimal mark or a separator of thousands: give --decimal-mark";
+const AMBIGUOUS: Misfit =
+    Misfit::without_option("may have a decimal mark or a separator of thousands: give --decimal-mark");
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn plain(text: &str, mark: Mark) -> Result<String, &'static str> {
+    fn plain(text: &str, mark: Mark) -> Result<String, Misfit> {
         read(text, mark).map(|number| number.plain)
     }
 
@@ -116,8 +119,8 @@ mod tests {
     fn other_texts_are_no_numbers() {
         for text in ["", "-", ".", "$5", "(5)", "5-", "5%", "1,23,456.7", "1.2.3", "12 34", "1e", "--1", "１"]
         {
-            assert_eq!(plain(text, Mark::Unknown), Err(NO_NUMBER), "{text}");
+            assert_eq!(plain(text, Mark::Unknown), Err(NO_NUMBER.into()), "{text}");
         }
-        assert_eq!(plain("12.5", Mark::Given(',')), Err(NO_NUMBER));
+        assert_eq!(plain("12.5", Mark::Given(',')), Err(NO_NUMBER.into()));
     }
 }

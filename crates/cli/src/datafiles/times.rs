@@ -10,6 +10,8 @@ use jiff::SignedDuration;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
+use super::Misfit;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum DateOrder {
     /// 31/01/2026
@@ -27,7 +29,7 @@ pub(crate) struct Calendar {
 
 impl Calendar {
     /// The value that a type of this kind reads. The error says what is wrong with the text.
-    pub(super) fn read(&self, text: &str, kind: TimeKind) -> Result<Tree, &'static str> {
+    pub(super) fn read(&self, text: &str, kind: TimeKind) -> Result<Tree, Misfit> {
         let text = text.trim();
         // Only the type itself reads a year beyond four digits.
         if text.starts_with(['+', '-']) && kind != TimeKind::SystemTime {
@@ -39,9 +41,9 @@ impl Calendar {
             TimeKind::Date if is_local && local.time() == Time::midnight() => {
                 Tree::Text(local.date().to_string())
             }
-            TimeKind::Date => return Err("has a time of day, and the field is a date"),
+            TimeKind::Date => return Err("has a time of day, and the field is a date".into()),
             TimeKind::Local | TimeKind::LocalOrInstant if is_local => Tree::Text(local.to_string()),
-            TimeKind::Local => return Err("has an offset, and the field is a time without a zone"),
+            TimeKind::Local => return Err("has an offset, and the field is a time without a zone".into()),
             TimeKind::Instant | TimeKind::LocalOrInstant => {
                 Tree::Text(rfc_3339(local, self.offset(local, offset)?)?)
             }
@@ -70,34 +72,33 @@ impl Calendar {
         }
     }
 
-    fn offset(&self, local: DateTime, given: Option<Offset>) -> Result<Offset, &'static str> {
+    fn offset(&self, local: DateTime, given: Option<Offset>) -> Result<Offset, Misfit> {
         if let Some(offset) = given {
             return Ok(offset);
         }
-        let zone =
-            self.zone.as_ref().ok_or("has no offset: give --time-zone, such as UTC or Europe/Berlin")?;
+        let zone = self.zone.as_ref().ok_or(NO_ZONE)?;
         match zone.to_ambiguous_timestamp(local).offset() {
             AmbiguousOffset::Unambiguous { offset } => Ok(offset),
-            _ => Err("is skipped or repeated when the clocks change: give it its offset"),
+            _ => Err("is skipped or repeated when the clocks change: give it its offset".into()),
         }
     }
 
-    fn parse(&self, text: &str) -> Result<(DateTime, Option<Offset>), &'static str> {
+    fn parse(&self, text: &str) -> Result<(DateTime, Option<Offset>), Misfit> {
         let order = self.order.map(|order| match order {
             DateOrder::Dmy => Order::DayFirst,
             DateOrder::Mdy => Order::MonthFirst,
         });
         times::parse(text, order).map_err(|mistake| match mistake {
             Mistake::NotTime | Mistake::AmbiguousUnit => {
-                "is not a date or time such as 2026-01-31 or 2026-01-31 09:00:00+01"
+                "is not a date or time such as 2026-01-31 or 2026-01-31 09:00:00+01".into()
             }
-            Mistake::AmbiguousOrder => "may have the day or the month first: give --date-order dmy or mdy",
+            Mistake::AmbiguousOrder => NO_ORDER,
             Mistake::AmbiguousZone => {
-                "has an ambiguous time zone: end it with Z, or with an offset such as +02:00"
+                "has an ambiguous time zone: end it with Z, or with an offset such as +02:00".into()
             }
-            Mistake::ShortYear => "needs a year of four digits",
-            Mistake::TooPrecise => "is more precise than a nanosecond",
-            Mistake::NoSuchTime | Mistake::OutOfRange => "is a date or time that does not exist",
+            Mistake::ShortYear => "needs a year of four digits".into(),
+            Mistake::TooPrecise => "is more precise than a nanosecond".into(),
+            Mistake::NoSuchTime | Mistake::OutOfRange => "is a date or time that does not exist".into(),
         })
     }
 }
@@ -146,6 +147,10 @@ pub(super) fn imported(text: &str) -> Option<Tree> {
     (exported(&tree)? == text).then_some(tree)
 }
 
+const NO_ZONE: Misfit =
+    Misfit::without_option("has no offset: give --time-zone, such as UTC or Europe/Berlin");
+const NO_ORDER: Misfit =
+    Misfit::without_option("may have the day or the month first: give --date-order dmy or mdy");
 const BILLION: u128 = 1_000_000_000;
 const TIME_FIELDS: [&str; 2] = ["secs_since_epoch", "nanos_since_epoch"];
 
@@ -154,7 +159,7 @@ mod tests {
     use super::*;
 
     fn read(calendar: &Calendar, text: &str, kind: TimeKind) -> String {
-        calendar.read(text, kind).map_or_else(str::to_owned, |tree| tree.name())
+        calendar.read(text, kind).map_or_else(String::from, |tree| tree.name())
     }
 
     #[test]
