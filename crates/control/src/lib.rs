@@ -98,7 +98,8 @@ pub use protocol::table_bulk::{
     ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, TableRecord, TableValue, UploadValue,
 };
 pub use protocol::workflow_bulk::{
-    ChangeRuns, ChangeRunsOnce, CountRuns, FindRuns, RunFilter, RunsAction, RunsChanged,
+    ChangeRuns, ChangeRunsOnce, CountMatching, CountRuns, FindRuns, RunCount, RunFilter, RunsAction,
+    RunsChanged,
 };
 pub use protocol::workflow_queues::{
     ListQueues, OperateQueue, PermitInfo, QueueChange, QueueInfo, QueueLimits, TaskInfo, TenantInfo,

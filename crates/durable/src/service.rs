@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use genserver::{GenServer, System, Wire};
+use genserver::{GenServer, MessageInfo, System, Wire};
 use groups::Groups;
 use keyed::Owners;
 use netkernel::Dispatch;
@@ -133,6 +133,12 @@ impl Service {
     #[must_use]
     pub fn runs(&self, kind: &str) -> bool {
         self.kinds().iter().any(|spawned| spawned == kind)
+    }
+
+    /// The messages that the servers of a kind accept, if this node has it.
+    #[must_use]
+    pub fn messages(&self, kind: &str) -> Option<Vec<MessageInfo>> {
+        Some(self.0.node.kind(kind).ok()?.messages(&self.0.node.system))
     }
 
     /// The kinds that a program has spawned on this node, without the internal ones.

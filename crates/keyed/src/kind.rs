@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use genserver::signature::{Mismatch, Signature};
-use genserver::{Exit, GenServer, LocalAddr, Resources, ServerInfo, System, Undecoded, Wire};
+use genserver::{Exit, GenServer, LocalAddr, MessageInfo, Resources, ServerInfo, System, Undecoded, Wire};
 use netcore::BoxFuture;
 use tokio::sync::oneshot;
 
@@ -219,6 +219,8 @@ pub(crate) trait AnyKind: Send + Sync {
 
     /// A saved state in JSON, or why it has no such form.
     fn in_json(&self, system: &System, state: &State) -> Json;
+
+    fn messages(&self, system: &System) -> Vec<MessageInfo>;
 }
 
 impl<S: GenServer + Wire> AnyKind for Kind<S> {
@@ -228,6 +230,10 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 
     fn delete_after(&self) -> Duration {
         self.delete_after
+    }
+
+    fn messages(&self, system: &System) -> Vec<MessageInfo> {
+        system.messages_of::<S>()
     }
 
     fn in_json(&self, system: &System, state: &State) -> Json {

@@ -22,6 +22,7 @@ use control::metrics::Metric;
 use control::server::{BoxFuture, Commands, Layer};
 use control::{CallKey, Failure, NodeStatus, Remaining};
 use durable::{Archive, Backup, OpenError, Part, Parts, Service, Settings};
+use genserver::MessageInfo;
 use netkernel::{Dispatch, NodeId, ServerName, host};
 
 use self::topology::Ring;
@@ -204,6 +205,10 @@ impl Layer for DurableLayer {
         self.service.runs(&call.message.server).then(|| Box::pin(self.call(call)) as _)
     }
 
+    fn messages(&self, kind: &str) -> Option<Vec<MessageInfo>> {
+        self.service.messages(kind).filter(|_| self.service.runs(kind))
+    }
+
     fn register(self: Arc<Self>, commands: &mut Commands) {
         self.add_commands(commands);
         self.add_data_commands(commands);
@@ -225,7 +230,7 @@ impl Layer for DurableLayer {
 
     #[cfg(feature = "workflow")]
     fn fetch_metrics(&self) -> BoxFuture<'_, Vec<Metric>> {
-        Box::pin(workflows::tasks::measure(&self.service))
+        Box::pin(netkernel::statistics::uncounted(workflows::tasks::measure(&self.service)))
     }
 }
 

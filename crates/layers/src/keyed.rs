@@ -9,9 +9,9 @@ use control::{
     Active, ActiveKey, Dataset, Failure, Finding, KindInfo, Kinds, NodeStatus, Remaining, ReplicaState,
     Replication, Severity,
 };
-use genserver::ServerInfo;
 #[cfg(feature = "json")]
 use genserver::{Executed, Foreign, JsonCast, JsonRequest};
+use genserver::{MessageInfo, ServerInfo};
 use gossip::liveness::Liveness;
 use gossip::{RingMember, Status, View};
 use hashring::HashRing;
@@ -183,6 +183,10 @@ impl Layer for KeyedLayer {
     fn call_key<'a>(&'a self, call: &'a control::CallKey) -> Option<BoxFuture<'a, Result<String, Failure>>> {
         let kind = &call.message.server;
         (kind != names::KIND && self.servers.keeps(kind)).then(|| Box::pin(self.call(call)) as _)
+    }
+
+    fn messages(&self, kind: &str) -> Option<Vec<MessageInfo>> {
+        self.servers.messages(kind).filter(|_| kind != names::KIND)
     }
 
     fn metrics(&self) -> Vec<Metric> {

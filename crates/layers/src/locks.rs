@@ -280,7 +280,7 @@ impl Layer for LockLayer {
     }
 
     fn register(self: Arc<Self>, commands: &mut Commands) {
-        commands.add(&self, Self::list);
+        commands.add_read(&self, Self::list);
         commands.add(&self, Self::release);
         commands.add(&self, Self::replace);
         commands.add(&self, Self::set_voters);

@@ -15,6 +15,7 @@ use control::{
 use genserver::{Locate, Located, Wire};
 use gossip::{Status, View};
 use hashring::Placement;
+use netkernel::statistics::uncounted;
 use netkernel::{Dispatch, NodeId, ServerName};
 use table::{Health, OpenError, Settings, Tables};
 
@@ -212,7 +213,9 @@ impl Layer for TableLayer {
     fn register(self: Arc<Self>, commands: &mut Commands) {
         commands.add(&self, |layer, _: control::Tables| async move { Ok(layer.infos()) });
         commands.add_with_caller(&self, |layer, asked: control::Table, caller| async move {
-            layer.operator.run(asked, caller).await
+            let is_read = matches!(asked.request, control::TableRequest::Get { .. });
+            let running = Box::pin(layer.operator.run(asked, caller));
+            if is_read { uncounted(running).await } else { running.await }
         });
         commands.add(&self, |layer, asked: control::DumpTable| async move {
             bulk::dump(&layer.operator.table(&asked.name)?, &asked).await

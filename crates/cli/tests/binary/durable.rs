@@ -278,7 +278,7 @@ async fn an_operator_calls_a_durable_key_and_sees_its_state_and_reminders() {
             1
         );
     }
-    assert!(run(&["servers", "alarms"]).await.to_string().contains("has a server for each key"));
+    assert!(run(&["servers", "alarms"]).await["data"].to_string().contains(r#""tag":"ring""#));
     assert_eq!(run(&["durable", "discard", "alarms", "ada"]).await["ok"], false);
     let misspelt = store.kind::<Alarm>("alarm");
     serve(&cluster, "senders", move |_: &str| Sender(misspelt.key("ada")))

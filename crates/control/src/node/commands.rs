@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use netkernel::statistics::uncounted;
 use serde::Serialize;
 
 use super::Operated;
@@ -31,6 +32,15 @@ impl Commands {
     {
         let layer = Arc::clone(layer);
         self.insert(move |command, _, _| run(Arc::clone(&layer), command));
+    }
+
+    /// Like [`add`](Self::add), for a command that only reads. Its operations do not count as the node's load.
+    pub fn add_read<L: Layer, C: Command, F>(&mut self, layer: &Arc<L>, run: fn(Arc<L>, C) -> F)
+    where
+        F: Future<Output = Result<C::Answer, Failure>> + Send + 'static,
+    {
+        let layer = Arc::clone(layer);
+        self.insert(move |command, _, _| uncounted(run(Arc::clone(&layer), command)));
     }
 
     /// Like [`add`](Self::add), for a command that must know whether its caller still waits.

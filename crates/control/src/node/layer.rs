@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use genserver::MessageInfo;
 use netkernel::{Dispatch, ServerName};
 
 use super::commands::Commands;
@@ -66,6 +67,11 @@ pub trait Layer: Send + Sync + 'static {
 
     /// Sends an operator's message to the server of a key, if its kind belongs to this layer. The result is the reply in JSON.
     fn call_key<'a>(&'a self, _call: &'a CallKey) -> Option<BoxFuture<'a, Result<String, Failure>>> {
+        None
+    }
+
+    /// The messages that the servers of a kind accept, if it belongs to this layer.
+    fn messages(&self, _kind: &str) -> Option<Vec<MessageInfo>> {
         None
     }
 

@@ -59,7 +59,7 @@ pub struct CallKey {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Messages {
-    /// The gen_server's name.
+    /// The gen_server's name, or else a kind of keyed or durable servers.
     pub server: String,
 }
 

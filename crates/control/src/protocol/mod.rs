@@ -78,7 +78,9 @@ use self::status::{Finding, NodeStatus, Status};
 use self::table::{Table, TableAnswer, TableInfo, Tables};
 use self::table_admin::{AlterTable, TableAltered};
 use self::table_bulk::{ClearTable, DumpTable, LoadTable, TableLoaded, TablePage, UploadValue};
-use self::workflow_bulk::{ChangeRuns, ChangeRunsOnce, CountRuns, FindRuns, RunsChanged};
+use self::workflow_bulk::{
+    ChangeRuns, ChangeRunsOnce, CountMatching, CountRuns, FindRuns, RunCount, RunsChanged,
+};
 use self::workflow_queues::{ListQueues, OperateQueue, QueueInfo};
 use self::workflows::{
     AwaitRun, ChangeRun, CheckWorkflows, ListRuns, ResumeRun, RunJournal, RunPage, RunResumed, ShowRun,
@@ -219,6 +221,7 @@ commands! {
     "workflow-change-all" ChangeRuns => RunsChanged,
     "workflow-change-once" ChangeRunsOnce => RunsChanged,
     "workflow-count" CountRuns => Vec<(String, u64)>,
+    "workflow-count-matching" CountMatching => Vec<RunCount>,
     "workflow-queues" ListQueues => Vec<QueueInfo>,
     "workflow-queue" OperateQueue => QueueInfo,
     "keys" ListKeys => KeysInfo,

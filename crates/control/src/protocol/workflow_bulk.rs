@@ -109,7 +109,7 @@ pub struct RunsChanged {
     pub is_finishing: bool,
 }
 
-/// Counts runs by status. The answer has each status with its count, which stops at [`RUNS_MAX`](crate::RUNS_MAX).
+/// Like [`CountMatching`] without a filter, for the command line of release 0.1.6. The answer has each status with its count, which stops at [`RUNS_MAX`](crate::RUNS_MAX).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct CountRuns {
@@ -117,4 +117,27 @@ pub struct CountRuns {
     pub kind: Option<String>,
 }
 
-growing!(RunFilter, FindRuns, ChangeRuns, ChangeRunsOnce, RunsChanged, CountRuns);
+/// Counts the runs that match, for each status. It wakes no run.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub struct CountMatching {
+    /// Only this kind.
+    pub kind: Option<String>,
+    /// The conditions. Its status is ignored.
+    pub filter: RunFilter,
+}
+
+/// The matching runs of one status.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+#[non_exhaustive]
+pub struct RunCount {
+    /// The status, such as `failed`.
+    pub status: String,
+    /// How many were found, up to [`RUNS_MAX`](crate::RUNS_MAX).
+    pub runs: u64,
+    /// There may be more, because the node limits how many it counts and examines.
+    pub is_partial: bool,
+}
+
+growing!(RunFilter, FindRuns, ChangeRuns, ChangeRunsOnce, RunsChanged, CountRuns, CountMatching, RunCount);

@@ -46,7 +46,8 @@ impl Run for CallKey {
 
 impl Run for Messages {
     async fn run(self, node: &Operated) -> Result<Vec<MessageInfo>, Failure> {
-        let messages = node.servers.messages(&self.server);
+        let of_kind = || node.layers.iter().find_map(|layer| layer.messages(&self.server));
+        let messages = node.servers.messages(&self.server).or_else(|error| of_kind().ok_or(error));
         let messages = messages.map_err(|error| node.failure(&self.server, &error))?;
         Ok(messages.into_iter().map(MessageInfo::from).collect())
     }

@@ -316,6 +316,7 @@ fn built_in() -> Commands {
     commands.lacks::<crate::ChangeRuns>("workflow");
     commands.lacks::<crate::ChangeRunsOnce>("workflow");
     commands.lacks::<crate::CountRuns>("workflow");
+    commands.lacks::<crate::CountMatching>("workflow");
     commands.lacks::<crate::ListQueues>("workflow");
     commands.lacks::<crate::OperateQueue>("workflow");
     commands.lacks::<crate::Table>("table");

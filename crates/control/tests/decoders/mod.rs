@@ -18,7 +18,7 @@ pub(crate) fn values(bytes: &[u8]) -> bool {
         | any!(BackUpStore RecoverStore ListKeys Status Risks Depart)
         | any!(ReadCatalog ListDurableKeys ReadRows FollowLog ReadStream QueryIndex Atomically)
         | any!(ListRuns ShowRun ChangeRun AwaitRun CheckWorkflows)
-        | any!(DeletePrefix ChangeRunsOnce ExportKinds DescribeImport ImportRows)
+        | any!(DeletePrefix ChangeRunsOnce ExportKinds DescribeImport ImportRows CountMatching)
         | any!(SkipEvent RescanFeed DeleteKeys ResumeRun FindRuns ChangeRuns CountRuns OperateQueue)
 }
 

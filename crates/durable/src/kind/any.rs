@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use genserver::{GenServer, Stepped, System, Tagged, Wire};
+use genserver::{GenServer, MessageInfo, Stepped, System, Tagged, Wire};
 use values::cbor::{self, Form, Ignored};
 use values::signature::Structure;
 use values::stored::unknown::Unknown;
@@ -41,6 +41,8 @@ pub(crate) trait AnyKind: Send + Sync {
 
     /// Of its state.
     fn structure(&self) -> Structure;
+
+    fn messages(&self, system: &System) -> Vec<MessageInfo>;
 
     fn find_row_type(&self, collection: &'static str) -> Option<RowType>;
 }
@@ -126,6 +128,10 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 
     fn structure(&self) -> Structure {
         Structure::of::<S>()
+    }
+
+    fn messages(&self, system: &System) -> Vec<MessageInfo> {
+        system.messages_of::<S>()
     }
 
     fn find_row_type(&self, collection: &'static str) -> Option<RowType> {

@@ -30,6 +30,7 @@ use crate::process::{AnyProcess, Encoded};
 use crate::remote::body;
 use crate::remote::held::Held;
 use crate::remote::refusal;
+use crate::server::GenServer;
 use crate::system::System;
 
 #[cfg(feature = "json")]
@@ -218,6 +219,18 @@ impl System {
     ///
     /// [`JsonError::NoProc`]
     pub fn messages(&self, server: &str) -> Result<Vec<MessageInfo>, JsonError> {
+        Ok(self.described(self.named(server)?.taken()))
+    }
+
+    /// Like [`messages`](Self::messages), for a type of server. It is empty if the routes are invalid, since no such server starts.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn messages_of<S: GenServer>(&self) -> Vec<MessageInfo> {
+        let Ok(routes) = self.routes::<S>() else { return Vec::new() };
+        self.described(routes.messages.taken())
+    }
+
+    fn described(&self, taken: Vec<Taken>) -> Vec<MessageInfo> {
         let described = |Taken { tag, version, call, cast, codec }| {
             let (tag, shape) = match tag {
                 JsonRequest::TAG => ("*", None),
@@ -225,7 +238,7 @@ impl System {
             };
             MessageInfo { tag, version, call, cast, shape }
         };
-        Ok(self.named(server)?.taken().into_iter().map(described).collect())
+        taken.into_iter().map(described).collect()
     }
 
     /// Encodes a value as JSON for display, where NaN and infinity are `null`. Requires the feature `json`.

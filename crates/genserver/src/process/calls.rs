@@ -26,6 +26,9 @@ impl<S: GenServer> Process<S> {
     /// The same for a call. A server in another language takes all calls as one type, so these count under their own tags.
     #[inline]
     pub(crate) fn start_call<M: Wire>(&self, body: &[u8], is_queued: bool) -> Timer {
+        if !M::IS_COUNTED {
+            return self.system.statistics().subject(INTERNAL, "").series(M::TAG).start();
+        }
         self.start_message((M::TAG, type_name::<M>()), body, is_queued)
     }
 

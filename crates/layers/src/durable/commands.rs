@@ -25,7 +25,7 @@ impl DurableLayer {
         commands.add(self, |layer, _: InitStore| async move {
             layer.service.store().ok_or_else(not_open)?.init().await.map_err(failed)
         });
-        commands.add(self, Self::inspect);
+        commands.add_read(self, Self::inspect);
         commands.add(self, Self::discard);
         commands.add(self, Self::delete);
         commands.add(self, Self::delete_prefix);

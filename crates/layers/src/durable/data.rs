@@ -20,12 +20,13 @@ use super::names::{self, failure, invalid};
 
 impl DurableLayer {
     pub(super) fn add_data_commands(self: &Arc<Self>, commands: &mut Commands) {
-        commands.add(self, |layer, _: ReadCatalog| async move { layer.catalog().await.map(catalog_info) });
-        commands.add(self, Self::list_keys);
-        commands.add(self, Self::read_rows);
-        commands.add(self, Self::query_index);
-        commands.add(self, Self::follow_log);
-        commands.add(self, Self::read_stream);
+        commands
+            .add_read(self, |layer, _: ReadCatalog| async move { layer.catalog().await.map(catalog_info) });
+        commands.add_read(self, Self::list_keys);
+        commands.add_read(self, Self::read_rows);
+        commands.add_read(self, Self::query_index);
+        commands.add_read(self, Self::follow_log);
+        commands.add_read(self, Self::read_stream);
         commands.add(self, Self::remove_consumer);
         commands.add(self, Self::skip_event);
         commands.add(self, Self::rescan);

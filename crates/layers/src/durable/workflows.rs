@@ -2,6 +2,7 @@
 
 mod bottlenecks;
 mod bulk;
+mod counts;
 pub(super) mod findings;
 mod info;
 mod list;
@@ -32,17 +33,18 @@ type Runs = Workflows<Value, Value>;
 
 impl DurableLayer {
     pub(super) fn add_workflow_commands(self: &Arc<Self>, commands: &mut Commands) {
-        commands.add(self, Self::list_runs);
-        commands.add(self, Self::show_run);
+        commands.add_read(self, Self::list_runs);
+        commands.add_read(self, Self::show_run);
         commands.add(self, Self::change_run);
         commands.add(self, Self::await_run);
-        commands.add(self, Self::check_workflows);
+        commands.add_read(self, Self::check_workflows);
         commands.add(self, Self::resume_run);
-        commands.add(self, Self::find_runs);
+        commands.add_read(self, Self::find_runs);
         commands.add(self, Self::change_runs);
         commands.add(self, Self::change_runs_once);
-        commands.add(self, Self::count_runs);
-        commands.add(self, Self::list_queues);
+        commands.add_read(self, Self::count_runs);
+        commands.add_read(self, Self::count_matching);
+        commands.add_read(self, Self::list_queues);
         commands.add(self, Self::operate_queue);
     }
 

@@ -146,7 +146,7 @@ impl Subject {
         found.unwrap_or_else(|| self.other.get_or_init(|| Series::new(OTHER)))
     }
 
-    /// Runs an operation and records it. `name` gives the name of its error.
+    /// Runs an operation and records it, except within [`uncounted`]. `name` gives the name of its error.
     ///
     /// # Errors
     ///
@@ -162,6 +162,9 @@ impl Subject {
         // Pinned by the caller: an `async fn` would hold the future twice.
         running: std::pin::Pin<&mut impl Future<Output = Result<T, E>>>,
     ) -> Result<T, E> {
+        if UNCOUNTED.try_with(|()| ()).is_ok() {
+            return running.await;
+        }
         let series = self.series(operation);
         let sample = series.begin();
         let outcome = running.await;
@@ -198,6 +201,15 @@ impl Subject {
         };
         self.series.iter().chain([&self.other]).filter_map(OnceLock::get).map(read).collect()
     }
+}
+
+/// Runs an operator's read. The operations that it awaits are not [measured](Subject::measure), so watching a node does not show as its load.
+pub fn uncounted<F: Future>(read: F) -> impl Future<Output = F::Output> {
+    UNCOUNTED.scope((), read)
+}
+
+tokio::task_local! {
+    static UNCOUNTED: ();
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -269,6 +269,7 @@ impl Wire for RunEnded {
 
 impl Wire for Describe {
     const TAG: &'static str = "workflow.describe";
+    const IS_COUNTED: bool = false;
 }
 
 impl Request for Describe {

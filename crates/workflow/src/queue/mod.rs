@@ -129,6 +129,7 @@ impl Wire for Settle {
 
 impl Wire for Explain {
     const TAG: &'static str = "workflow.explain_queue";
+    const IS_COUNTED: bool = false;
 }
 
 impl Request for Explain {
@@ -149,6 +150,7 @@ impl Wire for Release {
 
 impl Wire for Operate {
     const TAG: &'static str = "workflow.operate_queue";
+    const IS_COUNTED: bool = false;
 }
 
 impl Request for Operate {

@@ -1,15 +1,13 @@
-//! Finding, counting and changing many runs, a page at a time.
+//! Finding and changing many runs, a page at a time.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use control::{
-    ChangeRuns, ChangeRunsOnce, CountRuns, Failure, FindRuns, RUNS_MAX, RunFilter, RunPage, RunsAction,
-    RunsChanged,
+    ChangeRuns, ChangeRunsOnce, Failure, FindRuns, RUNS_MAX, RunFilter, RunPage, RunsAction, RunsChanged,
 };
 use durable::KindInfo;
-use futures_util::future::try_join_all;
-use workflow::{Action, Error, Filter, Selection, Status, Tally};
+use workflow::{Action, Error, Filter, Selection, Tally};
 
 use super::list::{Section, status_named};
 use super::{named, now_ms, resume};
@@ -98,25 +96,12 @@ impl DurableLayer {
         Ok(changed)
     }
 
-    pub(super) async fn count_runs(
-        self: Arc<Self>,
-        command: CountRuns,
-    ) -> Result<Vec<(String, u64)>, Failure> {
-        let kinds = self.workflow_kinds().await?;
-        let kinds: Vec<_> =
-            chosen(&kinds, command.kind.as_deref())?.map(|kind| self.runs(&kind.name)).collect();
-        let count = async |status: &Status| {
-            let mut count = 0;
-            for runs in &kinds {
-                count +=
-                    runs.list(*status).take(RUNS_MAX as usize - count).await.map_err(names::failure)?.len();
-            }
-            Ok((status.to_string(), count as u64))
-        };
-        try_join_all(Status::ALL.iter().map(count)).await
-    }
-
-    fn selection(&self, kind: &str, filter: &RunFilter, after: Option<&str>) -> Result<Selection, Failure> {
+    pub(super) fn selection(
+        &self,
+        kind: &str,
+        filter: &RunFilter,
+        after: Option<&str>,
+    ) -> Result<Selection, Failure> {
         let RunFilter { status, label, prefix, since_ms, until_ms } = filter;
         let time = |ms: &u64| SystemTime::UNIX_EPOCH + Duration::from_millis(*ms).min(LATEST);
         let filter = Filter::new().prefix(prefix);
@@ -136,7 +121,7 @@ impl DurableLayer {
 }
 
 /// The kinds that have runs: all of them, or the one with this name.
-fn chosen<'a>(
+pub(super) fn chosen<'a>(
     kinds: &'a [KindInfo],
     name: Option<&str>,
 ) -> Result<impl Iterator<Item = &'a KindInfo> + use<'a>, Failure> {
@@ -147,7 +132,7 @@ fn chosen<'a>(
     Ok(kinds.iter().filter(|kind| kind.has_keys))
 }
 
-async fn next_keys(selection: &mut Selection, wanted: usize) -> Result<Vec<String>, Failure> {
+pub(super) async fn next_keys(selection: &mut Selection, wanted: usize) -> Result<Vec<String>, Failure> {
     Ok(selection.next_page(wanted).await.map_err(failure)?.unwrap_or_default())
 }
 

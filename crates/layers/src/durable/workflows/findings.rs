@@ -92,6 +92,7 @@ impl Paused {
 impl DurableLayer {
     pub(super) async fn check_workflows(self: Arc<Self>, _: CheckWorkflows) -> Result<Vec<Finding>, Failure> {
         let store = self.service.caller();
+        let queues = self.kinds_after(QUEUE_PREFIX).await?;
         let mut findings = Vec::new();
         for kind in &self.workflow_kinds().await? {
             findings.extend(stuck::differing_schedules(&store, &kind.name).await);
@@ -116,10 +117,13 @@ impl DurableLayer {
             {
                 findings.extend(self.warned(&kind.name).await);
                 findings.extend(stuck::schedules(&store, &kind.name).await);
-                findings.extend(stuck::lost_request(&store, &kind.name).await);
+                // This check wakes waiting runs.
+                if queues.iter().any(|queue| queue.is_spawned) {
+                    findings.extend(stuck::lost_request(&store, &kind.name).await);
+                }
             }
         }
-        for queue in self.kinds_after(QUEUE_PREFIX).await? {
+        for queue in queues {
             if queue.is_spawned {
                 findings.extend(stuck::queue(&store, &queue.name).await);
             }
