@@ -75,15 +75,45 @@ impl Browser {
 
     /// Clicks the visible link or button with this text, as soon as there is one.
     pub(crate) async fn click(&mut self, text: &str) {
-        let all = "[...document.querySelectorAll('a, button')]";
-        let one = format!("{all}.find(one => one.offsetParent && one.innerText === {})", json!(text));
-        self.until(&format!("({one}.click(), true)")).await;
+        self.until(&format!("{IS_IDLE} && ({}.click(), true)", control(text))).await;
+    }
+
+    /// Clicks it with the mouse. `nth` is 2 for the second half of a double click.
+    pub(crate) async fn press(&mut self, text: &str, nth: u8) {
+        let place =
+            self.until(&format!("{IS_IDLE} && {}.getBoundingClientRect().toJSON()", control(text))).await;
+        let [x, y] = ["x", "y"].map(|axis| place[axis].as_f64().unwrap() + 5.0);
+        for event in ["mousePressed", "mouseReleased"] {
+            let event = json!({"type": event, "x": x, "y": y, "button": "left", "clickCount": nth});
+            self.send("Input.dispatchMouseEvent", event).await;
+        }
+    }
+
+    /// Replaces the text of the input that a CSS selector names, as the keyboard does.
+    pub(crate) async fn type_in(&mut self, selector: &str, text: &str) {
+        let input = format!("document.querySelector({})", json!(selector));
+        self.until(&format!("({input}.focus(), {input}.select(), document.activeElement === {input})")).await;
+        self.send("Input.insertText", json!({"text": text})).await;
+    }
+
+    /// Waits until the page has got this many further answers from a path.
+    pub(crate) async fn polls(&mut self, path: &str, count: usize) {
+        self.run("performance.clearResourceTimings()").await;
+        let is_answer = format!("({{ name }}) => new URL(name).pathname === {}", json!(path));
+        self.until(&format!(
+            "performance.getEntriesByType('resource').filter({is_answer}).length >= {count}"
+        ))
+        .await;
     }
 
     /// Sets the input that a CSS selector names, and submits its form.
     pub(crate) async fn submit(&mut self, selector: &str, value: &str) {
         let input = format!("document.querySelector({})", json!(selector));
-        self.until(&format!("({input}.value = {}, {input}.form.requestSubmit(), true)", json!(value))).await;
+        self.until(&format!(
+            "{IS_IDLE} && ({input}.value = {}, {input}.form.requestSubmit(), true)",
+            json!(value)
+        ))
+        .await;
     }
 
     /// Ends the browser before its folder is deleted.
@@ -93,7 +123,7 @@ impl Browser {
     }
 
     /// Waits until an expression is true, and does not throw. A navigation ends the wait in the page, which then begins again.
-    async fn until(&mut self, expression: &str) -> Value {
+    pub(crate) async fn until(&mut self, expression: &str) -> Value {
         let waiting = format!(
             "new Promise((resolve, reject) => {{
                 setTimeout(() => reject(location.hash + ' shows: ' + {TEXT}), {PATIENCE_MS});
@@ -145,6 +175,12 @@ impl Browser {
     }
 }
 
+/// An expression for the visible link or button with this text.
+fn control(text: &str) -> String {
+    let all = "[...document.querySelectorAll('a, button')]";
+    format!("{all}.find(one => one.offsetParent && one.innerText === {})", json!(text))
+}
+
 async fn chromium() -> Option<&'static str> {
     for name in ["chromium", "chromium-browser", "google-chrome"] {
         if Command::new(name).arg("--version").output().await.is_ok_and(|output| output.status.success()) {
@@ -156,5 +192,7 @@ async fn chromium() -> Option<&'static str> {
 }
 
 const TEXT: &str = r"document.body.innerText.replace(/\s+/g, ' ')";
+/// The page ignores an action while another is under way.
+const IS_IDLE: &str = "!document.querySelector('[aria-busy]')";
 /// Shorter than `in_time`, so that a failure shows the page's text.
 const PATIENCE_MS: u32 = 45_000;

@@ -68,6 +68,7 @@ mod tls;
 mod transcripts;
 mod tutorial;
 mod ui;
+mod ui_operator;
 mod ui_store;
 mod values;
 mod variables;

@@ -92,7 +92,7 @@ async fn whoever_lacks_the_token_or_comes_from_elsewhere_gets_nothing() {
         assert_eq!((status, html.starts_with("<!doctype html>")), (200, true));
         // Browsers would send a cookie to every other server on this machine.
         assert!(!head.to_lowercase().contains("set-cookie") && !html.contains(&page.token), "{head}");
-        assert!(html.len() <= 72_000, "the page has {} bytes", html.len());
+        assert!(html.len() <= 90_000, "the page has {} bytes", html.len());
         // The one address in it is the name of SVG, which nobody asks for.
         assert_eq!((html.contains("innerHTML"), html.matches("://").count()), (false, 1));
         // What is hidden stays so, whatever else is said of it: the form of a page that is only for reading.

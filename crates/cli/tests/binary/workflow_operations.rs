@@ -321,7 +321,7 @@ impl Operator<'_> {
         browser.click("Resume").await;
         browser.shows(&["resumed 5 runs", "no runs"]).await;
         let asked = browser.run("window.asked").await.to_string();
-        assert!(asked.contains("started at or after 2001-01-01T00:00:00.250Z"), "{asked}");
+        assert!(asked.contains("a start at or after 2001-01-01 00:00:00 UTC"), "{asked}");
 
         browser.click("Queues").await;
         browser.click("Pause").await;

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clusterluck::control::{
-    self, Command, LockInfo, LocksInfo, Recipient, Replication, ShardInfo, StoreInfo, TableAnswer, TableKey,
-    TableRequest,
+    self, Command, LockInfo, LocksInfo, Recipient, Replication, ShardInfo, StoreInfo, StoredKey, TableAnswer,
+    TableKey, TableRequest,
 };
 use serde_json::{Value, json};
 
+use super::quorums;
 use crate::activity::{self, Rate, RateDocument, Rates, RatesDocument, Round, is_call};
 use crate::client::Session;
 use crate::commands::durable::documents::Replica;
@@ -50,8 +51,14 @@ impl Layers {
         let stores = having(survey, |replication| replication == Replication::Shards);
         let stores = stores.map(|id| async move { Some((id, asking.ask(id, &control::Shards {}).await?)) });
         let locks = async { asking.ask(directory.locks.as_ref()?, &control::Locks { name: None }).await };
-        let (round, stores, locks, groups) = tokio::join!(
+        // A survey leaves out the replica sets, because they are large. They matter only while a member is silent.
+        let silent = survey.silent();
+        let statuses = having(survey, |replication| replication != Replication::Single)
+            .filter(|_| !silent.is_empty())
+            .map(|id| asking.ask(id, &control::Status {}));
+        let (round, statuses, stores, locks, groups) = tokio::join!(
             activity::round(&survey.way, &session, members),
+            all(statuses),
             all(stores),
             locks,
             asking.ask(&survey.by, &control::ListGroups {}),
@@ -72,6 +79,7 @@ impl Layers {
             "activity": RatesDocument::new(&rates),
             "history": self.history.iter().map(|(_, point)| point.clone()).collect::<Value>(),
             "kinds": directory.keyed.keys().chain(directory.durable.keys()).collect::<BTreeSet<_>>(),
+            "lost_quorums": quorums::lost(&Vec::from_iter(statuses.into_iter().flatten()), &silent),
             "shards": shards(&stores),
             "locks": locks.as_ref().map(locks_document),
             "groups": each(groups.iter().flatten().take(GROUPS_MAX), Group::new),
@@ -204,14 +212,11 @@ impl Directory {
             let (layer, name) = if kind == "$names" { ("name", "") } else { ("keyed", kind.as_str()) };
             found.add(layer, name, state.map(|state| state.map(|state| (node.id, state))));
         }
-        for (kind, id) in &self.durable {
-            let stored =
-                session.ask_on(on(id), &control::InspectKey { kind: kind.clone(), key: key.into() }).await;
-            let state = stored.map(|stored| {
-                let state = stored.state.or(stored.state_type)?;
-                Some((format!("{}, shard {}", stored.leader, stored.shard), state))
-            });
-            found.add("durable", kind, state);
+        let inspections = self.durable.iter().map(|(kind, id)| async move {
+            (kind, session.ask_on(on(id), &control::InspectKey { kind: kind.clone(), key: key.into() }).await)
+        });
+        for (kind, stored) in all(inspections).await {
+            found.add("durable", kind, stored.map(durable_state));
         }
         let mut tables = BTreeMap::new();
         for id in &self.tables {
@@ -233,6 +238,14 @@ impl Directory {
 
 fn on(id: &str) -> Option<Recipient> {
     Some(Recipient::Node(id.to_owned()))
+}
+
+/// A durable key exists as long as it has a state, a reminder or a waiting message.
+fn durable_state(stored: StoredKey) -> Option<(String, String)> {
+    let without_state =
+        (!stored.pending.is_empty()).then(|| "no state, only reminders or waiting messages".to_owned());
+    let state = stored.state.or(stored.state_type).or(without_state)?;
+    Some((format!("{}, shard {}", stored.leader, stored.shard), state))
 }
 
 /// A row's values and fields, one on each line.

@@ -13,7 +13,7 @@
 //! POST /workflows/retry?kind=…&key=…  also the other changes of one run, and /workflows/signal with `name` and the JSON body
 //! POST /workflows/all/delete?kind=…   changes a page of the runs that match a filter; /workflows/counts counts them by status
 //! GET  /workflows/queues              the queues; POST /workflows/queue/pause?queue=… changes one
-//! GET  /messages?server=echo&on=ash   what a gen_server takes
+//! GET  /messages?server=echo&on=ash   what a gen_server takes; without `on`, also a keyed or durable kind
 //! POST /call/echo/say?key=user:42     calls a gen_server or a keyed or durable kind with the JSON body; `on=ash` for that of a member
 //! POST /cast/echo/say?on=ash          the same for a message that is not answered
 //! ```
@@ -25,6 +25,7 @@ mod document;
 mod guard;
 mod http;
 mod layers;
+mod quorums;
 mod store;
 mod target;
 mod workflows;
@@ -100,7 +101,11 @@ impl Ui {
         // Indentation and comments are stripped, because only editors need them.
         let lines = [
             include_str!("page.html"),
+            include_str!("dom.js"),
+            include_str!("actions.js"),
             include_str!("page.js"),
+            include_str!("servers.js"),
+            include_str!("find.js"),
             include_str!("store.js"),
             include_str!("workflows.js"),
             include_str!("runs.js"),
@@ -110,11 +115,12 @@ impl Ui {
         ];
         let lines = lines.iter().flat_map(|part| part.lines()).map(str::trim_start);
         let html: Vec<&str> = lines.filter(|line| !line.starts_with("//")).collect();
+        let html = html.join("\n").replace("READ_ONLY_OPTION", &self.read_only.to_string());
         let mut layers = Layers::default();
         let first = LastPoll::at(&rounds, &mut layers, rounds.now().at, self.read_only).await;
         let page = Arc::new(Page {
             guard: Guard::new(token.to_string()),
-            html: html.join("\n").replace("NONCE", &nonce).into(),
+            html: html.replace("NONCE", &nonce).into(),
             policy: HeaderValue::try_from(format!(
                 "default-src 'none'; script-src 'nonce-{}'; style-src 'unsafe-inline'; connect-src 'self'; img-src data:; \
                  base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
@@ -322,8 +328,10 @@ impl Page {
     }
 
     async fn messages(&self, target: &Target) -> Result<String> {
-        let command = control::Messages { server: target.text("server").unwrap_or_default() };
-        Ok(serde_json::to_string(&each(&self.ask(recipient(target)?, &command).await?, Message::new))?)
+        let server = target.text("server").unwrap_or_default();
+        let host = self.last.borrow().directory.host(&server).map(|id| Recipient::Node(id.to_owned()));
+        let messages = self.ask(recipient(target)?.or(host), &control::Messages { server }).await?;
+        Ok(serde_json::to_string(&each(&messages, Message::new))?)
     }
 
     async fn send(

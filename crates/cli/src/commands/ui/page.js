@@ -1,41 +1,11 @@
-"use strict";
+// The cluster's state, which each poll brings: its findings, load, ring, members and servers.
+
 const COLOURS = ["#0072b2", "#e69f00", "#009e73", "#cc79a7", "#56b4e9", "#d55e00", "#8a8f98"];
 const colour = at => COLOURS[at % COLOURS.length];
-const $ = id => document.getElementById(id);
-// Whatever the cluster says goes into text nodes and properties. None of it is ever read as HTML.
-// Control characters, and those that reorder the text around them, are shown as escapes.
-const visible = part => typeof part !== "string" ? part : part.replace(/[\0-\x09\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/g,
-  letter => `\\u{${letter.charCodeAt(0).toString(16)}}`);
-const make = (tag, properties, ...inside) => {
-  const made = Object.assign(document.createElement(tag), properties);
-  if (made.title) made.title = visible(made.title);
-  made.append(...inside.map(visible));
-  return made;
-};
-const draw = (tag, attributes, ...inside) => {
-  const made = document.createElementNS("http://www.w3.org/2000/svg", tag);
-  for (const name in attributes) made.setAttribute(name, attributes[name]);
-  made.append(...inside.map(visible));
-  return made;
-};
-const write = (id, text) => $(id).textContent = visible(text);
-const cell = (inside, className = "") => make("td", { className }, inside);
-const head = (...names) => make("tr", {}, ...names.map(name =>
-  make("th", { className: name[0] === ">" ? "n" : "" }, name.replace(">", ""))));
 const dot = at => make("span", { className: "dot", style: `background: ${colour(at)}` });
 const named = at => make("span", {}, dot(at), make("b", {}, now.members[at].id));
-const whole = number => number.toLocaleString("en");
-const counted = (number, noun) => `${whole(number)} ${noun}${number === 1 ? "" : "s"}`;
-// A period in its `count` largest units, without those that are zero.
-const span = (ms, count = 2) => {
-  const parts = [[ms / 864e5, "d"], [ms / 36e5 % 24, "h"], [ms / 6e4 % 60, "m"], [ms / 1e3 % 60, "s"]], isUsed = ([number]) => number >= 1;
-  return parts.slice(parts.findIndex(isUsed)).slice(0, count).filter(isUsed).map(([number, unit]) => `${Math.floor(number)} ${unit}`).join(" ") || "0 s";
-};
-const address = (view, query = {}) =>
-  `#/${view}?${new URLSearchParams(Object.entries(query).filter(([, value]) => value))}`.replace(/\?$/, "");
-const link = (view, query, ...inside) => make("a", { href: address(view, query) }, ...inside);
 
-let now, before, marked;
+let now, before, marked, isSlow;
 
 // Kept for this tab alone. A cookie would go to every other server on this machine, and an address is copied by people.
 sessionStorage.token = new URLSearchParams(location.search).get("token") ?? sessionStorage.token ?? "";
@@ -48,7 +18,10 @@ async function ask(path, message) {
   const text = await answer.text();
   if (!answer.ok) {
     const { message, advice } = JSON.parse(text).error;
-    throw Object.assign(Error(advice ? `${message}: ${advice}` : message), { status: answer.status });
+    // The node names only the last member that it has tried.
+    const lost = answer.status === 502 && /^(durable|workflows)/.test(path) && lostQuorums().find(({ is_store }) => is_store);
+    const says = lost ? `${lost.subject} has lost its quorum: see the runbook “A lost quorum” (${message})` : advice ? `${message}: ${advice}` : message;
+    throw Object.assign(Error(says), { status: answer.status });
   }
   return text;
 }
@@ -59,15 +32,14 @@ const rate = (count, earlier) => earlier == null || count == null ? null
 // A low rate keeps one significant digit, which is all that the ticks of a plot have.
 const shown = rate => rate === null ? "" : rate > 0 && rate < .1 ? `${+rate.toPrecision(1)}` : rate.toFixed(rate < 9.95 ? 1 : 0);
 
-/** A finding quotes a durable key as "kind/key". That becomes a link, unless it has escapes. */
 /** The key or run that a finding is about. */
 function linked({ kind, key }) {
   if (!kind) return [];
-  const flow = kind.startsWith("workflow:") && kind.slice("workflow:".length);
+  const flow = flowOf(kind);
   const links = flow ? [link("workflows", { kind: flow }, flow), runLink(flow, key)] : [link("durable/keys", { kind }, kind), keyLink(kind, key)];
   return [make("div", {}, links[0], faint(" › "), links[1])];
 }
-const findingCard = ({ severity, says, evidence, advice, code, ...about }) => make("section", { className: severity },
+const findingCard = ({ severity, says, evidence, advice, code, ...about }) => make("section", { className: severity, subject: [code, about.kind, about.key].join() },
   make("b", {}, says), " ", make("span", { className: "faint" }, code), ...linked(about), make("div", {}, `→ ${advice}`),
   make("ul", {}, ...evidence.map(line => make("li", {}, line))));
 
@@ -78,9 +50,24 @@ function showFindings() {
   const found = now.findings.map(findingCard);
   for (const one of now.suspected) found.push(make("section", {}, one.says, faint(" – new, and may be transient"), ...linked(one)));
   if (!found.length) found.push(make("section", { className: "good" }, `✓ ${now.passed} checks found nothing`));
-  $("found").replaceChildren(...found);
-  $("alarm").textContent = now.findings.length ? counted(now.findings.length, "finding") : "";
+  write("found", ...found);
+}
+
+const lostQuorums = () => now?.application.lost_quorums ?? [];
+
+/** The header, and a lost quorum, which every view shows. */
+function showHealth() {
+  write("title", `ring ${now.ring}, ${counted(now.members.length, "member")}`);
+  $("alike").className = !now.alike ? "bad" : unanswered() ? "note" : "good";
+  write("alike", !now.alike ? "members disagree on the ring"
+    : unanswered() ? `ring ${now.fingerprint}${unanswered()}` : `✓ all members agree on the ring: ${now.fingerprint}`);
+  write("alarm", now.findings.length ? counted(now.findings.length, "finding") : "");
   $("alarm").className = now.findings.some(({ severity }) => severity === "fault") ? "bad" : "note";
+  const lost = lostQuorums(), silent = [...new Set(lost.flatMap(one => one.silent))].join(", ");
+  $("quorum").hidden = !lost.length;
+  write("quorum", make("b", {}, `Lost quorum of ${lost.map(({ subject }) => subject.replaceAll("`", "")).join(", ")}: no answer from ${silent}`),
+    make("div", {}, `→ Restart ${silent}, which loses nothing. If they are permanently lost, follow the runbook “A lost quorum”: `,
+      make("code", {}, "docs/pages/runbooks.md#a-lost-quorum")));
 }
 
 function showRing() {
@@ -103,14 +90,14 @@ function showRing() {
   if (!few.length) drawn.push(draw("text", { x: 0, y: 5, "text-anchor": "middle" }, `${members.length} members`));
   if (marked) drawn.push(draw("path", { d: `M${at(marked.turn, 104)}L${at(marked.turn, 166)}`, stroke: "currentColor",
     "stroke-width": 3 }));
-  $("ring").replaceChildren(...drawn);
+  write("ring", ...drawn);
 }
 
 function showMembers() {
   const widest = Math.max(...now.members.map(member => member.share), 1e-9);
   const reach = at => now.sent.filter((sent, from) => from !== at && sent && sent[at] !== null).length;
   const askable = at => now.sent.filter((sent, from) => from !== at && sent).length;
-  $("members").replaceChildren(head("id", "address", "zone", "liveness", "share", ">weight", ">up for"),
+  write("members", head("id", "address", "zone", "liveness", "share", ">weight", ">up for"),
     ...now.members.map((member, at) => {
       const [by, of] = [reach(at), askable(at)], well = member.liveness === "alive" && by === of && member.uptime_ms !== null;
       const status = member.status === "member" ? member.liveness : member.status;
@@ -133,7 +120,7 @@ function showLinks() {
       style: `background: rgba(var(--fill), ${Math.min(.6, .1 + (a_second ?? 0) / 90)})` }, many ? "" : shown(a_second));
   })));
   if (!many) rows.unshift(head("", ...members.map(member => member.id)));
-  $("links").replaceChildren(...members.length > 1 ? rows : []);
+  write("links", ...members.length > 1 ? rows : []);
 }
 
 function showServers() {
@@ -143,26 +130,14 @@ function showServers() {
   fill("servers", ["name", "on", ">waiting", ">handled", ">per second"], now.servers.map(server =>
     make("tr", {}, cell(make("b", {}, server.name)), cell(named(place.get(server.on))), cell(whole(server.mailbox), "n"),
       cell(whole(server.handled), "n"), cell(shown(rate(server.handled, earlier.get(key(server)))), "n"))), "no named gen_servers");
-  $("call").hidden = now.read_only || !now.servers.length;
-  const choices = now.servers.map(key), select = $("server");
-  if (JSON.stringify(choices) === JSON.stringify([...select.options].map(option => option.value))) return;
-  const chosen = select.value;
-  select.replaceChildren(...now.servers.map(server => make("option", { value: key(server) }, `${server.name} on ${server.on}`)));
-  if (choices.includes(chosen)) select.value = chosen; else chooseServer();
 }
 
 function showData() {
   $("layers").hidden = !now.data.length;
-  $("data").replaceChildren(head("name", ">nodes", ">keys, replicas included", "state"), ...now.data.map(({ subject, nodes, keys, not_serving }) =>
+  write("data", head("name", ">nodes", ">keys, replicas included", "state"), ...now.data.map(({ subject, nodes, keys, not_serving }) =>
     make("tr", {}, cell(make("b", {}, subject.replaceAll("`", ""))), cell(nodes, "n"), cell(whole(keys), "n"),
-      not_serving.length ? cell(`not serving on ${not_serving.join(", ")}`, "bad") : cell(`serving${unanswered()}`, unanswered() ? "note" : "good"))));
-  const { kinds } = now.application, select = $("kind");
-  $("calling").hidden = now.read_only || !kinds.length;
-  if (`${kinds}` === `${[...select.options].map(option => option.value)}`) return;
-  const chosen = select.value || visit.query.kind;
-  select.replaceChildren(...kinds.map(value => make("option", { value }, value)));
-  // An unknown kind selects nothing, so that no call goes to another kind.
-  if (chosen) select.value = chosen;
+      lostQuorums().some(lost => lost.subject === subject) ? cell("quorum lost", "bad")
+        : not_serving.length ? cell(`not serving on ${not_serving.join(", ")}`, "bad") : cell(`serving${unanswered()}`, unanswered() ? "note" : "good"))));
 }
 
 const time = seconds => seconds == null ? "–" : seconds >= 1 ? `${+seconds.toPrecision(3)} s`
@@ -170,7 +145,7 @@ const time = seconds => seconds == null ? "–" : seconds >= 1 ? `${+seconds.toP
 const perSecond = rate => rate > 0 && rate < 9.95 ? shown(rate) : whole(Math.round(rate));
 const nameCell = (name, inside = name) => make("td", { className: "name", title: name }, make("b", {}, inside));
 const remark = text => make("tr", {}, make("td", { className: "faint", colSpan: 9 }, text));
-const fill = (id, headings, rows, nothing) => $(id).replaceChildren(...rows.length ? [head(...headings), ...rows] : [remark(nothing)]);
+const fill = (id, headings, rows, nothing) => write(id, ...rows.length ? [head(...headings), ...rows] : [remark(nothing)]);
 const more = (listed, total) => total > listed.length ? [remark(`and ${whole(total - listed.length)} more`)] : [];
 const LAYERS = { calls: "all calls", server: "gen_servers", keyed: "keyed servers", durable: "durable handlers",
   durable_store: "durable store", workflow: "workflows", table: "tables", lock: "locks", disk: "fsync", outgoing: "failed outgoing calls" };
@@ -200,15 +175,15 @@ function showRates() {
   // The plots take their size from the screen.
   if (!$("plots").clientWidth) return;
   const { series, hot_keys } = now.application.activity, blue = "rgb(var(--fill))";
-  $("plots").replaceChildren(plot([["per second", blue, "per_second"], ["errors", "var(--bad)", "errors_per_second"]], perSecond, 0),
+  write("plots", plot([["per second", blue, "per_second"], ["errors", "var(--bad)", "errors_per_second"]], perSecond, 0),
     plot([["p50", blue, "p50_seconds"], ["p99", "var(--note)", "p99_seconds"]], time, null));
   fill("series", ["layer", "name", "operation", ">per second", ">p50", ">p99", ">pending", "errors per second"], series.map(({ layer, name, operation, rate }) =>
     make("tr", {}, cell(layer.replace("_", " "), "faint"), nameCell(name), cell(operation, "name"), cell(perSecond(rate.per_second), "n"),
       cell(time(rate.p50_seconds), "n"), cell(time(rate.p99_seconds), "n"), cell(String(rate.pending), "n"),
       cell(Object.entries(rate.errors).map(([error, rate]) => `${perSecond(rate)} ${error}`).join(", "), "bad"))), "no recent calls or operations");
-  if (now.silent.length) $("series").append(remark(`not measured, because they do not answer: ${now.silent.join(", ")}`));
+  write("unmeasured", now.silent.length ? `not measured, because they do not answer: ${now.silent.join(", ")}` : "");
   fill("hot", ["key", "kind", "on", ">per second", ">waiting"], hot_keys.map(({ key, kind, on, per_second, waiting }) =>
-    make("tr", {}, nameCell(key, link("find", { key }, key)), cell(kind), cell(on), cell(perSecond(per_second), "n"), cell(waiting ?? "–", "n"))), "no hot keys");
+    make("tr", {}, nameCell(key, IS_READ_ONLY ? key : link("find", { key }, key)), cell(kind), cell(on), cell(perSecond(per_second), "n"), cell(waiting ?? "–", "n"))), "no hot keys");
 }
 
 function showParts() {
@@ -229,108 +204,37 @@ function showParts() {
 }
 
 function showEvents() {
-  const bad = /down|unreach|lost|removed|evicted|not_stored|duplicate|minority/;
-  $("events").replaceChildren(...now.events.map(({ at, on, event, node, details }) => make("tr", {},
-    cell(at.slice(11, 19), "faint"), cell(on), cell(event.replaceAll("_", " "), bad.test(event) ? "bad" : ""),
-    cell(make("b", {}, node ?? "")), cell(Object.entries(details).map(pair => pair.join("=")).join(" "), "faint"))));
+  const bad = /down|unreach|lost|removed|evicted|not_stored|duplicate|minority/, today = utc(Date.now()).slice(0, 11);
+  const detail = ([name, value]) => name.endsWith("_ms") ? `${name.slice(0, -3)}=${lasted(value)}` : `${name}=${value}`;
+  write("events", ...now.events.map(({ at, on, event, node, details }) => make("tr", {},
+    cell(utc(at).replace(today, "").slice(0, -4), "faint"), cell(on), cell(event.replaceAll("_", " "), bad.test(event) ? "bad" : ""),
+    cell(make("b", {}, node ?? "")), cell(Object.entries(details).map(detail).join(" "), "faint"))));
 }
 
 function show(next) {
   // The rates of a cluster that was out of sight would be those of the time between.
   const is_new = !now || next.at_ms > now.at_ms;
   [before, now] = [is_new ? now : before, next];
-  write("title", `ring ${now.ring}, ${now.members.length} member${now.members.length === 1 ? "" : "s"}`);
-  $("alike").className = !now.alike ? "bad" : unanswered() ? "note" : "good";
-  $("alike").textContent = !now.alike ? "members disagree on the ring"
-    : unanswered() ? `ring ${now.fingerprint}${unanswered()}` : `✓ all members agree on the ring: ${now.fingerprint}`;
-  write("live", is_new ? `live, via ${now.asked}` : "some members are slow to answer");
+  isSlow = !is_new;
   document.body.className = "";
   $("lost").hidden = true;
-  [showFindings, showRates, showParts, showRing, showMembers, showLinks, showData, showServers, showEvents].forEach(part => part());
+  showHealth();
+  if (!isPaused()) showSections();
 }
+
+const showSections = () => [showFindings, showRates, showParts, showRing, showMembers, showLinks, showData, showServers, showCallForms, showEvents]
+  .forEach(part => part());
 
 async function look() {
   try {
     show(JSON.parse(await ask("state")));
   } catch ({ message, status }) {
     document.body.className = status === 403 ? "locked" : "lost";
-    $("live").textContent = "not live";
     write("why", message);
     [$("lost").hidden, $("unlock").hidden] = [false, status !== 403];
   }
+  showPace();
 }
 
-const reply = (textContent, id = "reply") => Object.assign($(id), { hidden: false, textContent: visible(textContent) });
-
-async function send(path, query, json, id) {
-  reply("…", id);
-  const target = `${path.map(encodeURIComponent).join("/")}?${new URLSearchParams(query)}`;
-  reply(await ask(target, json || "null").catch(error => error.message), id);
-}
-
-async function chooseServer() {
-  const [server, on] = JSON.parse($("server").value);
-  const takes = JSON.parse(await ask(`messages?${new URLSearchParams({ server, on })}`).catch(error => {
-    reply(error.message);
-    return "[]";
-  }));
-  $("message").replaceChildren(...takes.map(({ tag, version, call, shape }) =>
-    make("option", { value: JSON.stringify([call ? "call" : "cast", `${tag}@${version}`]), title: shape ?? "" }, tag)));
-  chooseMessage();
-}
-
-const chooseMessage = () => { $("json").placeholder = $("message").selectedOptions[0]?.title ?? ""; };
-
-$("server").onchange = chooseServer;
-$("message").onchange = chooseMessage;
-$("call").onsubmit = submitted => {
-  submitted.preventDefault();
-  if (!$("message").value) return chooseServer();
-  const [server, on] = JSON.parse($("server").value), [how, message] = JSON.parse($("message").value);
-  send([how, server, message], { on }, $("json").value);
-};
-$("keyed").onsubmit = submitted => {
-  submitted.preventDefault();
-  send([submitted.submitter.value, $("kind").value, $("tag").value], { key: $("of").value }, $("body").value, "result");
-};
 $("layer").append(...Object.entries(LAYERS).map(([value, name]) => make("option", { value }, name)));
 $("layer").onchange = onresize = () => now && showRates();
-
-function enterServers({ kind, key }) {
-  if (kind) $("kind").value = kind;
-  if (key) $("of").value = key;
-}
-
-async function enterFind({ key = "" }) {
-  const began = visit;
-  $("key").value = key;
-  $("key").oninput();
-  if (!key) return $("key").focus();
-  const found = await ask(`key?${new URLSearchParams({ key })}`).then(JSON.parse, ({ message }) => [{ layer: "", name: "", error: message }]);
-  if (began !== visit || key !== $("key").value) return;
-  $("of").value = key;
-  $("states").replaceChildren(...found.length ? found.map(({ layer, name, on, state, error }) => make("div", {},
-    `${layer} `, make("b", {}, layer === "durable" ? link("durable/key", { kind: name, key }, name) : name), on ? ` on ${on}` : "",
-    make("pre", { className: error ? "bad" : "" }, error ?? state)))
-    : [make("div", { className: "faint" }, `no server, name, table or lock has this key${unanswered()}`)]);
-}
-
-$("find").onsubmit = submitted => {
-  submitted.preventDefault();
-  go("find", { key: $("key").value });
-};
-$("key").oninput = async () => {
-  const key = $("key").value;
-  $("states").replaceChildren();
-  let found = null, says = "";
-  try {
-    if (key) found = JSON.parse(await ask(`owner?${new URLSearchParams({ key })}`));
-    if (found) says = `owned by ${found.holders.map(({ id }) => id).join(", then ")}`;
-  } catch (error) {
-    says = error.message;
-  }
-  if (key !== $("key").value) return;
-  marked = found;
-  write("holders", says);
-  if (now) showRing();
-};

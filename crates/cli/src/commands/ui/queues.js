@@ -1,25 +1,28 @@
 // The view of the queues of workflows, and of the workers of their tasks.
 
 async function queuesView() {
-  const { queues } = await read("workflows/queues"), names = queues.filter(({ obstacle }) => !obstacle).map(({ name }) => name);
-  if (`${names}` !== `${[...$("queue").options].map(option => option.value)}`) $("queue").replaceChildren(...names.map(value => make("option", { value }, value)));
+  const began = visit, { queues } = await read("workflows/queues"), names = queues.filter(({ obstacle }) => !obstacle).map(({ name }) => name);
+  began.queues = queues;
+  offer($("queue"), names);
   $("limiting").hidden = !names.length;
   return queues.length ? queues.map(queueCard) : [make("section", { className: "faint" }, "the store has no queues")];
 }
 
+const tenantLimits = ({ concurrency, rate }) => [concurrency !== null && `${concurrency} at once`, rate].filter(Boolean).join(", ");
+
 function queueCard({ name, obstacle, paused, limits, declared, running, waiting, granted, tenants, permits, task }) {
   if (obstacle) return make("section", { className: "warning" }, make("b", {}, name), " ", obstacle);
-  const tenant = ({ name, running, waiting, concurrency, rate }) => row(nameCell(name || "–"), cell(whole(running), "n"), cell(whole(waiting), "n"),
-    cell([concurrency !== null && `${concurrency} at once`, rate].filter(Boolean).join(", ")));
-  const permit = ({ run, operation, granted }) => row(cell(relative(run), "name"), cell(operation ?? "the whole run"), cell(when(granted)));
-  const toggle = make("button", { className: "plain", onclick: () => changeQueue(paused ? "resume" : "pause", { queue: name }) }, paused ? "Resume" : "Pause");
+  const tenant = one => row(nameCell(one.name || "–"), cell(whole(one.running), "n"), cell(whole(one.waiting), "n"), cell(tenantLimits(one)));
+  const permit = ({ run, operation, granted }) => row(cell(relative(run), "name"), cell(operation ?? "the whole run"), cell(moment(granted)));
+  const onclick = ({ currentTarget }) => changeQueue(currentTarget, paused ? "resume" : "pause", { queue: name });
+  const toggle = make("button", { className: "plain", onclick }, paused ? "Resume" : "Pause");
   const facts = { limits: limits.says, declared: declared.says !== limits.says && declared.says,
     permits: `${whole(running)} held, ${whole(waiting)} awaited, ${whole(granted)} granted in all`,
     workers: task && (task.worker_count ? `${whole(task.worker_count)}, with ${counted(task.slots, "slot")}` : "none"),
     backlog: task && (waiting ? `${counted(waiting, "task")}; the oldest has waited ${span(task.oldest_waiting_ms)}` : "none"),
     excluded: task?.excluded.join(", ") };
   const state = paused ? "paused" : task?.overdue ? `${whole(task.overdue)} overdue` : task && waiting && !task.worker_count ? "no worker" : "";
-  return make("section", { className: state ? "queue warning" : "queue" }, toggle, make("b", {}, name), " ", state && make("span", { className: "badge note" }, state),
+  return make("section", { className: state ? "queue warning" : "queue", subject: name }, toggle, make("b", {}, name), " ", state && make("span", { className: "badge note" }, state),
     make("dl", {}, ...Object.entries(facts).flatMap(([heading, fact]) => fact ? [make("dt", {}, heading), make("dd", {}, fact)] : [])),
     task?.worker_count ? workersTable(task) : "",
     make("div", { className: "half" }, table(["tenant", ">running", ">waiting", "limits"], tenants.map(tenant), "no tenant waits"),
@@ -36,14 +39,28 @@ function workersTable({ workers, worker_count }) {
   return make("div", { className: "workers" }, table(["worker", "state", ">slots", ">running", ">overdue", ">succeeded", ">failed", ">last seen"], rows));
 }
 
-async function changeQueue(change, query) {
-  const said = await ask(`workflows/queue/${change}?${new URLSearchParams(query)}`, "").then(JSON.parse)
-    .then(({ name, paused }) => [`changed ${name}${paused ? ", which is paused" : ""}`, "good"], ({ message }) => [message, "bad"]);
-  reply(said[0], "acted").className = `wide ${said[1]}`;
-  load(visit);
+function changeQueue(button, change, query, question) {
+  act(button, "acted", `the queue ${query.queue}`, async () => {
+    if (question && !agrees(question())) return;
+    const { name, paused } = JSON.parse(await post(`workflows/queue/${change}`, query));
+    return { text: `changed ${name}${paused ? ", which is paused" : ""}` };
+  });
 }
 
-$("limiting").onsubmit = submitted => {
-  submitted.preventDefault();
-  changeQueue(submitted.submitter.value, Object.fromEntries(new FormData($("limiting"))));
-};
+const LIMITS = { concurrency: "at once", rate: "as the rate", per_tenant: "at once per tenant", rate_per_tenant: "as the rate per tenant" };
+
+/** It names the limits that are lost. */
+function limitsQuestion(change, form) {
+  const { limits, declared, tenants } = visit.queues.find(({ name }) => name === form.queue), own = tenants.find(({ name }) => name === form.tenant);
+  const subject = `${form.tenant ? `the tenant "${form.tenant}" in ` : ""}the queue ${form.queue}`;
+  const present = form.tenant ? own && tenantLimits(own) : limits.says, current = present ? ` It now has: ${present}.` : "";
+  if (change === "reset") return `Reset ${subject} to ${form.tenant ? "the limits of all tenants" : `its declared limits (${declared.says})`}?${current}`;
+  const typed = Object.entries(LIMITS).filter(([name]) => form[name]).map(([name, meaning]) => `${form[name]} ${meaning}`);
+  if (!typed.length) throw Error("the form has no limit: type at least one");
+  return `Give ${subject} ${typed.join(", ")}?${current}`;
+}
+
+onSubmit("limiting", button => {
+  const form = fields($("limiting")), { queue, tenant } = form;
+  changeQueue(button, button.value, button.value === "reset" ? { queue, tenant } : form, () => limitsQuestion(button.value, form));
+});

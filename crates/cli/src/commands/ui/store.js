@@ -2,12 +2,13 @@
 
 const read = (path, query) => ask(`${path}?${new URLSearchParams(query)}`).then(JSON.parse);
 const card = (title, ...inside) => make("section", {}, make("h2", {}, title), ...inside);
-const faint = text => make("span", { className: "faint" }, text);
 const row = (...cells) => make("tr", {}, ...cells);
 const table = (headings, rows, nothing) => make("div", { className: "rows" },
   make("table", {}, ...rows.length ? [head(...headings), ...rows] : [remark(nothing)]));
 const failure = ({ message, status }) => make("section", { className: status === 403 ? "warning" : "fault" }, make("b", {}, message));
 const keyLink = (kind, key) => link("durable/key", { kind, key }, key);
+/** The workflow whose runs a durable kind stores, if any. */
+const flowOf = kind => kind.match(/^workflow:(.*)/s)?.[1];
 const size = bytes => {
   const power = Math.min(4, Math.floor(Math.log10(bytes || 1) / 3));
   return `${+(bytes / 1000 ** power).toPrecision(3)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
@@ -32,12 +33,21 @@ function laidOut(json, width = 80) {
   return value(0);
 }
 
+/** Shows the date behind each `SystemTime` in JSON text. The style sheet adds it, so a copy of the text is still JSON. */
+const withTimes = json => json.split(/(\{\s*"secs_since_epoch":\s*\d{1,11},\s*"nanos_since_epoch":\s*\d+\s*\})/).map((part, at) => {
+  if (at % 2 === 0) return part;
+  const time = make("span", {}, part);
+  time.dataset.time = utc(part.match(/\d+/)[0] * 1000);
+  return time;
+});
+const jsonBlock = json => make("pre", {}, ...withTimes(laidOut(json)));
+
 /** A long value shows its beginning, and opens on a click. */
 function valueCell(json) {
   if (json === null) return cell("no JSON form", "faint");
-  if (json.length <= 200) return cell(laidOut(json, Infinity), "value");
-  const details = make("details", {}, make("summary", {}, `${json.slice(0, 100)}… `, faint(`${whole(json.length)} characters`)));
-  details.addEventListener("toggle", () => details.append(make("pre", {}, laidOut(json))), { once: true });
+  if (json.length <= 200) return make("td", { className: "value" }, ...withTimes(laidOut(json, Infinity)));
+  const details = make("details", { subject: json }, make("summary", {}, `${json.slice(0, 100)}… `, faint(`${whole(json.length)} characters`)));
+  details.addEventListener("toggle", () => details.append(jsonBlock(json)), { once: true });
   return cell(details, "value");
 }
 
@@ -45,8 +55,7 @@ function storePath({ kind, key, field, index }) {
   const steps = [link("durable", {}, "Durable store"), kind && link("durable/keys", { kind }, kind), key && keyLink(kind, key),
     field && make("b", {}, field), index && make("b", {}, `index ${index}`)];
   return [...steps.filter(Boolean).flatMap((step, at) => at ? [faint("›"), step] : [step]),
-    make("span", { className: "faint last" }, `read at ${new Date().toISOString().slice(11, 19)} UTC`),
-    make("button", { onclick: route }, "Refresh")];
+    make("button", { className: "last", onclick: () => refresh() }, "Refresh")];
 }
 
 /** A form that changes the address. `fields` maps parameters to their hints. */
@@ -79,7 +88,7 @@ async function paged(view, query, title, form, list) {
     const page = await read(view, query);
     return card(title, form, pager(view, query, page.next), list(page), pager(view, query, page.next));
   } catch (error) {
-    return error.status === 403 ? failure(error) : card(title, form, make("p", { className: "bad" }, error.message));
+    return error.status === 403 ? failure(error) : card(title, form, make("pre", { className: "outcome failed" }, error.message));
   }
 }
 
@@ -102,9 +111,9 @@ async function keysView(query) {
 async function keyView({ kind = "", key = "" }) {
   const { shard, leader, type, state, collections, pending } = await read("durable/key", { kind, key });
   const facts = make("div", { className: "faint" }, `${type ? `${type}, ` : ""}shard ${shard}, led by ${leader} · `,
-    link("servers", { kind, key }, "Call this key"));
+    flowOf(kind) ? runLink(flowOf(kind), key, "Open its timeline") : link("servers", { kind, key }, "Call this key"));
   const stored = type === null ? make("p", {}, "No state is stored. ", link("durable/keys", { kind, prefix: key }, "List the keys with this prefix"))
-    : state === null ? make("p", { className: "note" }, "The leader cannot show this state as JSON.") : make("pre", {}, laidOut(state));
+    : state === null ? make("p", { className: "note" }, "The leader cannot show this state as JSON.") : jsonBlock(state);
   const collection = ({ field, log, len, first }) => row(
     cell(link("durable/rows", { kind, key, field, order: log ? "descending" : "" }, make("b", {}, field))),
     cell(log ? "log" : "map"), cell(whole(len), "n"), cell(log && len ? `${first} to ${first + len - 1}` : ""));
@@ -116,8 +125,7 @@ async function keyView({ kind = "", key = "" }) {
 function pendingCard(pending) {
   const when = ({ due, repeats, set_aside, awaits_loss }) => {
     if (!due) return set_aside ? cell("set aside", "bad") : cell(awaits_loss ? "if its server is lost" : "queued");
-    const ms = Date.parse(due) - Date.now();
-    return make("td", {}, ms < 0 ? `${span(-ms)} ago` : `in ${span(ms)}`, repeats ? ", repeats " : " ", faint(`${due.slice(0, 19).replace("T", " ")} UTC`));
+    return make("td", {}, moment(due), repeats ? ", repeats" : "");
   };
   const rows = pending.flatMap(one => [
     row(one.reminder === null ? cell("waiting message", "faint") : nameCell(one.reminder), cell(one.message), valueCell(one.value), when(one)),
@@ -133,7 +141,7 @@ function pendingCard(pending) {
 const BOUNDS = { prefix: "a value, or the start of a tuple", from: "lowest, inclusive", to: "highest, inclusive" };
 const noRows = ({ prefix, from, to }) => !prefix && !from && !to ? "no rows"
   : `no rows match. ${prefix ? "A prefix matches whole values, not the start of a string. " : ""}7 is a number, and "7" is a string.`;
-const keyCell = json => cell(laidOut(json, Infinity), json.length > 50 ? "value" : "value key");
+const keyCell = json => make("td", { className: json.length > 50 ? "value" : "value key" }, ...withTimes(laidOut(json, Infinity)));
 
 async function rowsView(query) {
   const { kind = "", key = "", field } = query, { collections } = await read("durable/key", { kind, key });
@@ -155,7 +163,7 @@ async function streamsView() {
   const { streams } = await read("durable");
   const consumer = ({ name, lag, lag_bytes, missed }) => row(nameCell(name), cell(whole(lag), "n"),
     cell(size(lag_bytes), "n"), cell(whole(missed), missed ? "n bad" : "n"));
-  const cards = streams.map(({ name, events, bytes, consumers }) => make("section", { className: "stream" },
+  const cards = streams.map(({ name, events, bytes, consumers }) => make("section", { className: "stream", subject: name },
     make("div", {}, make("b", {}, name), faint(` stores ${counted(events, "event")}, ${size(bytes)}`)),
     table(["consumer", ">lag in events", ">lag in bytes", ">dropped unread"], consumers.map(consumer), "no consumers")));
   const findings = now?.findings.filter(({ code }) => /consumer|stream/.test(code)) ?? [];

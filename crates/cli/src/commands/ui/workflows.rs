@@ -21,7 +21,7 @@ use crate::render::json::each;
 /// A valid request.
 pub(super) enum Request {
     List(Search),
-    Count(control::CountRuns),
+    Count(control::CountMatching),
     Show(control::ShowRun),
     /// With its idempotency key.
     Change(Run, RunChange, Option<String>),
@@ -47,7 +47,9 @@ impl Request {
                 query.optional("after")?,
                 limit(target)?,
             )),
-            (&Method::GET, ["counts"]) => Self::Count(control::CountRuns { kind: query.optional("kind")? }),
+            (&Method::GET, ["counts"]) => {
+                Self::Count(control::CountMatching { kind: query.optional("kind")?, filter: query.filter()? })
+            }
             (&Method::GET, ["run"]) => {
                 let (Run { kind, key }, before) = (query.run()?, query.parsed("before", number)?);
                 Self::Show(control::ShowRun { kind, key, before, limit: limit(target)? })
@@ -111,8 +113,14 @@ impl Request {
                 to_string(&Runs::new(&ask(session, member, &command).await?, as_text))?
             }
             Self::Count(command) => {
-                let counts = Value::from_iter(ask(session, member, &command).await?);
-                json!({"counts": counts, "max": control::RUNS_MAX}).to_string()
+                let counts = ask(session, member, &command).await?;
+                let partial = counts.iter().filter(|count| count.is_partial).map(|count| &count.status);
+                json!({
+                    "counts": Value::from_iter(counts.iter().map(|count| (&count.status, count.runs))),
+                    "max": control::RUNS_MAX,
+                    "partial": Vec::from_iter(partial),
+                })
+                .to_string()
             }
             Self::Show(command) => {
                 let shown = replies::unwrapped(ask(session, member, &command).await?);
