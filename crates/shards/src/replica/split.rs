@@ -183,6 +183,11 @@ impl Shard {
                 split.await_archive().await?;
             }
         }
+        let replicated = split.replicated();
+        split
+            .copy_until(replicated, Instant::now() + QUIET_WITHIN)
+            .await?
+            .ok_or("a replica of its child lags")?;
         split.await_quiet(serving).await?;
         Ok(split)
     }
@@ -249,7 +254,7 @@ impl Shard {
     }
 }
 
-impl Split<'_> {
+impl<'a> Split<'a> {
     async fn copy_page(&mut self) -> Result<(), Abort> {
         if self.node.layout.borrow().present.values().any(|present| present.is_full) {
             return Err("the disk of a member has become full".into());
@@ -308,6 +313,23 @@ impl Split<'_> {
         self.unarchived_bytes = 0;
         let flushed = child.uploads.flush(child.machine.rows.applied_index().unwrap_or(0));
         self.copy_until(flushed, Instant::now() + QUIET_WITHIN).await.map(drop)
+    }
+
+    /// Ends when each voter of the child that is up has what is copied so far.
+    ///
+    /// The parent's replicas will delete those rows. With only a quorum of the child, old keys would have fewer copies than before.
+    fn replicated(&self) -> impl Future<Output = ()> + use<'a> {
+        let (node, child) = (self.node, Arc::clone(&self.child.0));
+        let copied = child.machine.rows.applied_index();
+        until(move || {
+            let (layout, status) = (Arc::clone(&node.layout.borrow()), child.replica.status());
+            let placement = child.placement(&layout, &status);
+            // A deposed leader knows no replica's progress, and its next write aborts the attempt.
+            let lags = |(id, matched): (&_, &Option<u64>)| {
+                *matched < copied && status.membership.is_voter(*id) && placement.is_alive(*id)
+            };
+            !status.matched.iter().any(lags)
+        })
     }
 
     /// The application stays paused if it succeeds.
@@ -410,6 +432,7 @@ impl Split<'_> {
         let mut of_child = vec![counters(Counters { keys: self.keys, outbox_bytes: 0, ..inherited })];
         of_child.extend(stamp.clone());
         self.child.0.propose(self.child.1, &of_child).await.then_some(()).ok_or(LEADER_CHANGED)?;
+        let _or_it_counts_as_down = tokio::time::timeout(PAUSE_MAX, self.replicated()).await;
         let shape = Shape {
             depth: self.route.depth,
             stage: SplitStage::Decided,

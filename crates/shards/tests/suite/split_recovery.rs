@@ -127,6 +127,23 @@ fn a_child_that_is_half_copied_gets_its_keys_from_the_parent() {
     });
 }
 
+#[tier::slow]
+#[test]
+fn a_split_waits_for_a_replica_of_its_child_that_is_up_and_lags() {
+    in_a_world(|world| async move {
+        let (site, leader, follower) = Site::with_old_keys(&world).await?;
+        site.begin_copy(&leader).await;
+        world.stall_disk(&follower);
+        world.run_for(3 * SECOND).await;
+        assert_eq!(site.depths(&leader).await, [(0, 0)].into());
+        world.repair_disk(&follower);
+        site.await_child(&leader).await;
+        site.recover_on(&follower).await;
+        assert_eq!(site.old_keys(&follower).await, OLD_KEYS);
+        Ok(())
+    });
+}
+
 #[test]
 fn a_caller_forgets_a_split_that_no_survivor_knows() {
     in_a_world(|world| async move {
