@@ -113,12 +113,7 @@ impl Folder {
     ///
     /// [`Error::File`]. The file may remain, until [`remove_unlisted`](Self::remove_unlisted).
     pub fn has_room(&self, id: u64, bytes: u64) -> Result<bool, Error> {
-        let allocated = self.opening(|| storage::allocate(&self.path_of(id), bytes));
-        self.remove(&[id])?;
-        match allocated {
-            Err(error) if storage::is_no_room(&error.source) => Ok(false),
-            allocated => Ok(allocated.map(|()| true)?),
-        }
+        Ok(self.opening(|| storage::has_room(&self.path_of(id), bytes))?)
     }
 
     /// Removes those of the files that nothing else refers to, such as a stack or a scan. The others stay in `files`.

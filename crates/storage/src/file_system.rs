@@ -73,6 +73,12 @@ pub(crate) trait FileSystem {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
     fn space(&self, path: &Path) -> io::Result<Space>;
+
+    /// Allocates a new file, and removes it again.
+    fn try_allocation(&self, path: &Path, len: u64) -> io::Result<()> {
+        let allocated = self.open(path, Open::Create)?.set_len(len);
+        self.remove(path).and(allocated)
+    }
 }
 
 pub(crate) type Names = Box<dyn Iterator<Item = io::Result<OsString>>>;

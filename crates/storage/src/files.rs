@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use crate::error::{FileError, failed};
+use crate::error::{FileError, failed, is_no_room};
 use crate::file_system::{File, Kind, Open, Permissions, Space, current};
 
 /// Whether a file or directory exists at `path`. Like [`Path::exists`], it returns `false` if that cannot be determined.
@@ -127,6 +127,20 @@ pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
 /// [`FileError`]. If there is [no room](crate::is_no_room), none of the space is taken.
 pub fn allocate(path: &Path, len: u64) -> Result<(), FileError> {
     current().open(path, Open::Create).and_then(|file| file.set_len(len)).map_err(failed("allocate", path))
+}
+
+/// Whether a new file at `path` can be [allocated](allocate) with `len` bytes. That also shows a quota, which [`free_space`] does not.
+///
+/// It takes the space for a moment.
+///
+/// # Errors
+///
+/// [`FileError`]. The file may remain, also after a crash.
+pub fn has_room(path: &Path, len: u64) -> Result<bool, FileError> {
+    match current().try_allocation(path, len) {
+        Err(error) if is_no_room(&error) => Ok(false),
+        allocated => allocated.map(|()| true).map_err(failed("allocate", path)),
+    }
 }
 
 /// Removes a file, durably.

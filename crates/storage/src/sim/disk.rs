@@ -290,13 +290,18 @@ impl State {
 
     pub(super) fn change(&mut self, handle: HandleId, change: Change) -> io::Result<()> {
         let growth = self.volume.content(handle).growth(&change) as u64;
+        self.check_growth(growth)?;
+        self.volume.content(handle).change(change);
+        Ok(())
+    }
+
+    pub(super) fn check_growth(&self, growth: u64) -> io::Result<()> {
         if growth > 0 && growth > self.space().available_bytes {
             return Err(ErrorKind::StorageFull.into());
         }
         if growth > 0 && self.quota_bytes.is_some_and(|quota| self.volume.used_bytes() + growth > quota) {
             return Err(ErrorKind::QuotaExceeded.into());
         }
-        self.volume.content(handle).change(change);
         Ok(())
     }
 

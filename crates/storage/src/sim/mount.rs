@@ -116,6 +116,11 @@ impl FileSystem for Mount {
         self.kind(path)?;
         Ok(self.access()?.space())
     }
+
+    /// A simulated file would take that much memory.
+    fn try_allocation(&self, _path: &Path, len: u64) -> io::Result<()> {
+        self.access()?.check_growth(len)
+    }
 }
 
 #[derive(Debug)]
