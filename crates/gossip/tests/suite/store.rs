@@ -49,6 +49,17 @@ fn another_run_finds_the_state() {
     assert_eq!(load(&path).unwrap().unwrap(), b"third");
 }
 
+#[cfg(unix)]
+#[test]
+fn a_save_creates_nothing_in_a_directory_that_has_lost_its_files() {
+    let (directory, path) = file();
+    let store = FileStore::new(&path);
+    store.save(b"one").unwrap();
+    fs::read_dir(&directory).unwrap().for_each(|file| fs::remove_file(file.unwrap().path()).unwrap());
+    assert!(matches!(store.save(b"two"), Err(StoreError::Io { .. })));
+    assert!(!path.exists());
+}
+
 /// Where the version of the format is: a flipped one cannot be told from another.
 const VERSION_AT: usize = 7;
 
