@@ -3,6 +3,8 @@
 //! A handler that makes a call waits for the reply, and so do its callers. Each call carries these waiting servers, oldest first.
 //! A call *to* one of them could never be answered, and is rejected. Crossing calls (A calls B while B calls A) share no chain,
 //! and time out.
+//!
+//! A handler that starts or stops a server waits too. That server's calls carry the handler's chain until the wait ends.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};

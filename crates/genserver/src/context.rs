@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_core::Stream;
 use netcore::BoxFuture;
 use tokio::task::{AbortHandle, JoinSet};
+use tokio_util::task::TaskTracker;
 
 use crate::address::LocalAddr;
 use crate::attach::{self, Attached, Attachment};
@@ -79,6 +80,11 @@ impl<S: GenServer> Cx<S> {
         self.resources.get()
     }
 
+    /// Counts what must be gone before this server has ended.
+    pub(crate) fn dependents(&self) -> &TaskTracker {
+        self.process.dependents.tracker()
+    }
+
     pub(crate) fn has_background(&self) -> bool {
         let is_busy =
             |background: &Background<S>| !background.tasks.is_empty() || !background.helpers.is_empty();
@@ -110,7 +116,8 @@ impl<S: GenServer> Cx<S> {
         scope::remaining()
     }
 
-    /// Runs `task` in the background, while the server continues with its next message. The task is aborted when the server exits.
+    /// Runs `task` in the background, while the server continues with its next message. The task is aborted when the server exits, after
+    /// `terminate`. The exit is reported when the task is dropped, so a restarted server finds its resources free.
     ///
     /// Move the [`ReplyTo`](crate::ReplyTo) into the task to reply from there. Calls in the task inherit the deadline
     /// of the handler that starts it. While [`tasks_max`](crate::Config::tasks_max) tasks are running, the server
@@ -122,7 +129,8 @@ impl<S: GenServer> Cx<S> {
             report(&process.pid, ended);
         }
         let task: BoxFuture<'static, ()> = Box::pin(task);
-        tasks.spawn_on(scope::carry(&process.pid, task), process.system.runtime());
+        let task = process.dependents.tracker().track_future(scope::carry(&process.pid, task));
+        tasks.spawn_on(task, process.system.runtime());
     }
 
     /// Runs `future` in the background, like [`spawn`](Self::spawn), and casts its output to the server.
@@ -264,7 +272,7 @@ impl<S: GenServer> Cx<S> {
         let helpers = &mut self.background().helpers;
         while helpers.try_join_next().is_some() {}
         let task: BoxFuture<'static, ()> = Box::pin(task);
-        helpers.spawn_on(task, process.system.runtime())
+        helpers.spawn_on(process.dependents.tracker().track_future(task), process.system.runtime())
     }
 
     /// For starting something in it.

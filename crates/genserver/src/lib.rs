@@ -91,9 +91,11 @@
 //! | deadlines | 5 s, or the call's [`timeout`](Call::timeout), accurate to a millisecond. Calls from a handler or its tasks never outlast the call being handled |
 //! | late replies | are dropped: a call accepts one reply, and call ids are never reused |
 //! | cancellation | is visible to the handler ([`ReplyTo::cancelled`]). A call cancelled before its handler starts is not executed |
-//! | cycles | a call that would wait for itself, across any number of nodes, is rejected as [`CallError::Cycle`]. Crossing calls (a calls b while b calls a) time out instead, and the log names both servers. Await such calls in [`Cx::spawn`] |
+//! | cycles | a call that would wait for itself, across any number of nodes, is rejected as [`CallError::Cycle`]. So is a call to a server that waits for the caller's start or stop, such as its supervisor. Crossing calls (a calls b while b calls a) time out instead, and the log names both servers. Await such calls in [`Cx::spawn`] |
 //! | mailboxes | bounded ([`Config::mailbox_messages`], [`Config::mailbox_bytes`]). A cast waits or is returned. A local call waits, and a remote one is [`Overloaded`](CallError::Overloaded) |
 //! | panics | end only their own server, as [`Exit::Panicked`] |
+//! | exits | a server has ended only when its tasks and streams are dropped, and a supervisor only when its children have ended. Restarts, monitors, names and [`ended`](LocalAddr::ended) wait for that |
+//! | [shutdown](System::shutdown) | has one deadline for all servers. [`Stopped::Drained`] means that each accepted message was handled. Otherwise the result names the servers |
 //! | restarts | are immediate, or follow a [`Backoff`], which blocks neither the supervisor nor independent siblings |
 //! | [attached streams](Cx::attach_stream) | keep their order, are read only as fast as they are handled, and end with their server |
 //! | monitors | fire exactly once. `NoConnection` means that the session was lost, not that the server ended |

@@ -59,7 +59,7 @@ pub(crate) enum Rejected {
 /// The server's waker, while it waits.
 struct Sleeper {
     waker: Waker,
-    /// A handler is suspended: nothing but an immediate stop wakes the server.
+    /// A handler is suspended: nothing but a stop wakes the server.
     handling: bool,
 }
 
@@ -247,8 +247,14 @@ impl<S: GenServer> Mailbox<S> {
     /// The server's handler is suspended; false if the server has to end now.
     pub(crate) fn suspend(&self, waker: &Waker, taken: &mut Taken<S>) -> bool {
         let mut state = self.state.locked();
-        if state.signals.stop == Some(Urgency::Now) {
-            return false;
+        if let Some(urgency) = state.signals.stop {
+            if urgency == Urgency::Now {
+                return false;
+            }
+            if taken.signals.stop.replace(urgency).is_none() {
+                // The request came while the handler was running, so it has woken nothing.
+                waker.wake_by_ref();
+            }
         }
         let granted = state.release(std::mem::take(&mut taken.begun));
         state.sleeper = Some(Sleeper { waker: waker.clone(), handling: true });
@@ -276,7 +282,10 @@ impl<S: GenServer> Mailbox<S> {
         self.attention.store(true, Ordering::Release);
         let sleeper = match urgency {
             Urgency::Now => state.sleeper.take().map(|sleeper| sleeper.waker),
-            Urgency::Graceful => state.wake_for_work(),
+            // A suspended handler may be calling the server that now waits for this stop. Its waker stays, for a later kill.
+            Urgency::Graceful => {
+                state.wake_for_work().or_else(|| Some(state.sleeper.as_ref()?.waker.clone()))
+            }
         };
         drop(state);
         wake(sleeper);
@@ -310,7 +319,7 @@ impl<S: GenServer> Mailbox<S> {
     }
 
     /// Closes the mailbox. The first call returns the accepted messages.
-    pub(crate) fn close(&self, exit: &Exit) -> Vec<Letter<S>> {
+    pub(crate) fn close(&self, exit: &Exit) -> Taken<S> {
         let mut state = self.state.locked();
         if !matches!(state.intake, Intake::Closed(_)) {
             state.intake = Intake::Closed(exit.clone());
@@ -325,7 +334,7 @@ impl<S: GenServer> Mailbox<S> {
         drop(idle);
         close_seats(&waiting);
         wake(links);
-        accepted.drain()
+        accepted
     }
 
     /// The number of used or reserved slots. Zero after the server has ended, because all were rejected then.

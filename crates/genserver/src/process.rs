@@ -2,6 +2,7 @@
 
 mod any;
 mod calls;
+mod dependents;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::any::{AnyProcess, Encoded, Together};
 pub(crate) use self::calls::CAST;
+use self::dependents::Dependents;
 use crate::chain::Chain;
 use crate::deadline::Expire;
 use crate::exit::{Ended, Exit, Stop};
@@ -29,6 +31,7 @@ use crate::remote::held::Held;
 use crate::remote::refusal;
 use crate::rounds::Look;
 use crate::routes::{CallLetter, CastLetter, Delivery, ReplyForm, Routes};
+use crate::scope;
 use crate::server::GenServer;
 use crate::system::System;
 use crate::taken::{Room, Urgency};
@@ -42,6 +45,7 @@ pub(crate) struct Process<S: GenServer> {
     pub(crate) options: Options,
     /// What its calls are counted under.
     pub(crate) subject: OnceLock<Arc<Subject>>,
+    pub(crate) dependents: Dependents,
     me: Weak<Self>,
     started: Instant,
     activity: Padded<Activity>,
@@ -99,6 +103,15 @@ struct End {
     exit: Option<Exit>,
     /// By the number under which each watches.
     watchers: BTreeMap<u64, Watcher>,
+    /// The servers that handle no message until this one has started or stopped, by the number of their wait.
+    blocked: BTreeMap<u64, Arc<[Pid]>>,
+}
+
+impl End {
+    fn blocked(&self) -> Option<Arc<[Pid]>> {
+        (!self.blocked.is_empty())
+            .then(|| self.blocked.values().flat_map(|chain| chain.iter().cloned()).collect())
+    }
 }
 
 impl<S: GenServer> Process<S> {
@@ -124,6 +137,7 @@ impl<S: GenServer> Process<S> {
             options,
             role,
             subject: OnceLock::new(),
+            dependents: Dependents::default(),
             me: me.clone(),
             started: Instant::now(),
             activity: Padded::default(),
@@ -199,17 +213,10 @@ impl<S: GenServer> Process<S> {
         self.system.deadlines().add(due, me);
     }
 
-    /// The task is over: tells those who watch. The name is free from here on.
-    pub(crate) fn ended(&self, exit: &Exit) {
-        self.system.unregister(&self.pid);
-        let watchers = {
-            let mut end = self.end.locked();
-            end.exit = Some(exit.clone());
-            std::mem::take(&mut end.watchers)
-        };
-        for (number, watcher) in watchers {
-            watcher.tell(&self.system, number, &self.pid, exit);
-        }
+    /// The servers that wait for its start or stop. A call from it to one of them is a cycle.
+    #[cold]
+    pub(crate) fn blocked(&self) -> Option<Arc<[Pid]>> {
+        self.end.locked().blocked()
     }
 
     /// Puts a call from another node into the mailbox, or gives its responder back.
@@ -329,17 +336,34 @@ impl<S: GenServer> Look for Process<S> {
 
 /// Waits for the end of a server. Dropped before, nothing is left of the wait.
 pub(crate) async fn when_ended(system: &System, server: &dyn AnyProcess) -> Exit {
-    struct Waiting<'a>(&'a dyn AnyProcess, u64);
-    impl Drop for Waiting<'_> {
-        fn drop(&mut self) {
-            self.0.unwatch(self.1);
+    Wait(server, system.number()).ended().await
+}
+
+/// Stops a server, and waits for its end.
+pub(crate) async fn stop(system: &System, server: &dyn AnyProcess, stop: Stop) -> Exit {
+    let wait = Wait(server, system.number());
+    // First, because `terminate` may begin at once on another thread.
+    server.block(wait.1, scope::blocked());
+    server.stop(stop);
+    wait.ended().await
+}
+
+/// A wait for the end of a server, with its number.
+struct Wait<'a>(&'a dyn AnyProcess, u64);
+
+impl Wait<'_> {
+    async fn ended(self) -> Exit {
+        let (sender, receiver) = oneshot::channel();
+        match self.0.watch(self.1, Watcher::Waiting(sender)) {
+            Ok(()) => receiver.await.unwrap_or(Exit::Killed),
+            Err((_, exit)) => exit,
         }
     }
-    let (sender, receiver) = oneshot::channel();
-    let waiting = Waiting(server, system.number());
-    match server.watch(waiting.1, Watcher::Waiting(sender)) {
-        Ok(()) => receiver.await.unwrap_or(Exit::Killed),
-        Err((_, exit)) => exit,
+}
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        self.0.unwatch(self.1);
     }
 }
 

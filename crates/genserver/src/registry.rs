@@ -22,6 +22,8 @@ struct Tables {
     by_number: BTreeMap<u64, Arc<dyn AnyProcess>>,
     by_name: HashMap<ServerName, Arc<dyn AnyProcess>>,
     closed: bool,
+    /// The servers that have not drained since it was closed, by number.
+    undrained: BTreeMap<u64, Pid>,
 }
 
 impl Registry {
@@ -98,6 +100,19 @@ impl Registry {
         drop(tables);
         self.named.notify_waiters();
         all
+    }
+
+    /// Records that a server has not drained, if the system shuts down.
+    pub(crate) fn note_undrained(&self, pid: &Pid) {
+        let mut tables = self.write();
+        if tables.closed {
+            tables.undrained.insert(pid.number(), pid.clone());
+        }
+    }
+
+    /// In the order they were started.
+    pub(crate) fn undrained(&self) -> Vec<Pid> {
+        self.read().undrained.values().cloned().collect()
     }
 
     /// Whether it takes no more.

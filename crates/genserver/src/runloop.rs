@@ -14,7 +14,8 @@ use crate::envelope::{Core, Letter};
 use crate::error::StartError;
 use crate::exit::Exit;
 use crate::message::Outcome;
-use crate::process::Process;
+use crate::pid::Pid;
+use crate::process::{AnyProcess, Process};
 use crate::resources::Resources;
 use crate::scope::{self, Scope};
 use crate::server::GenServer;
@@ -37,14 +38,19 @@ pub(crate) async fn run<S: GenServer>(
     let mut life = Life::new(process);
     if let Err((error, exit)) = Box::pin(life.init(&mut core, traced)).await {
         life.bury(&exit, core);
+        life.process.dependents.dropped().await;
         // The name has to be free before the starter knows.
         drop(life);
         let _gone = started.map(|started| started.send(Err(error)));
-    } else if started.is_none_or(|started| started.send(Ok(())).is_ok()) {
+        return;
+    }
+    life.has_started = started.is_none_or(|started| started.send(Ok(())).is_ok());
+    if life.has_started {
         life.serve(core).await;
     } else {
         life.bury(&Exit::Killed, core);
     }
+    life.process.dependents.dropped().await;
 }
 
 /// The server's side of its process. However the task ends, even if the runtime drops it, this closes the mailbox
@@ -56,6 +62,10 @@ struct Life<S: GenServer> {
     exit: Exit,
     /// The trace of the handler that ended the server.
     ended_by: Trace,
+    /// Its starter knows that `init` has succeeded.
+    has_started: bool,
+    /// It has ended with accepted messages that it has not handled.
+    has_lost_messages: bool,
     /// A handler has been pending since it began.
     suspended: bool,
     /// What the mailbox wakes it by, if it must be ended meanwhile.
@@ -94,6 +104,8 @@ impl<S: GenServer> Life<S> {
             scope,
             exit: Exit::Killed,
             ended_by: Trace::NONE,
+            has_started: false,
+            has_lost_messages: false,
             suspended: false,
             waker: None,
         }
@@ -102,7 +114,11 @@ impl<S: GenServer> Life<S> {
     async fn init(&mut self, core: &mut Core<S>, mut traced: Traced) -> Result<(), (StartError, Exit)> {
         traced.begin(&self.process.pid, "init", SpanKind::Internal);
         let mut init = pin!(core.server.init(&mut core.cx));
-        match self.drive("init", |context| traced.run(|| init.as_mut().poll(context))).await {
+        let driven = self.drive("init", |context| traced.run(|| init.as_mut().poll(context))).await;
+        // Its starter waits under the number of its pid.
+        self.process.unwatch(self.process.pid.number());
+        note_blocked(&mut self.scope, None);
+        match driven {
             Driven::Done(Ok(())) => Ok(()),
             Driven::Done(Err(source)) => {
                 traced.fail(&source.to_string());
@@ -135,9 +151,12 @@ impl<S: GenServer> Life<S> {
     /// panics are set up once for all that is done in one go.
     fn poll_serve(&mut self, hands: &mut Hands<S>, context: &mut Context<'_>) -> Poll<Exit> {
         let Self { process, taken, scope, suspended, waker, .. } = self;
-        if *suspended && process.mailbox.is_killed() {
-            process.rests();
-            return Poll::Ready(Exit::Killed);
+        if *suspended && process.mailbox.wants_attention() {
+            if process.mailbox.is_killed() {
+                process.rests();
+                return Poll::Ready(Exit::Killed);
+            }
+            note_blocked(scope, process.blocked());
         }
         let go = || hands.go(process, taken, suspended, context);
         match catch_unwind(AssertUnwindSafe(|| scope::enter(scope, go))) {
@@ -182,6 +201,7 @@ impl<S: GenServer> Life<S> {
             if suspended && process.mailbox.is_killed() {
                 return Poll::Ready(Driven::Ended(Exit::Killed));
             }
+            note_blocked(scope, process.blocked());
             match catch_unwind(AssertUnwindSafe(|| scope::enter(scope, || poll(context)))) {
                 Ok(Poll::Ready(done)) => Poll::Ready(Driven::Done(done)),
                 Ok(Poll::Pending) => {
@@ -215,6 +235,7 @@ impl<S: GenServer> Life<S> {
             && let Some(heir) = self.process.heir()
         {
             self.drop_because(&exit, cx);
+            self.process.dependents.dropped().await;
             return contain(|| scope::enter(&mut self.scope, || heir(server)));
         }
         // Made when first polled: a server that does not care is dropped right then, and that has to be in its scope.
@@ -243,8 +264,9 @@ impl<S: GenServer> Life<S> {
     }
 
     fn refuse_all(&mut self, exit: &Exit) {
-        let accepted = self.process.mailbox.close(exit);
-        for mut letter in self.taken.drain().into_iter().chain(accepted) {
+        let mut accepted = self.process.mailbox.close(exit);
+        self.has_lost_messages |= self.taken.has_messages() || accepted.has_messages();
+        for mut letter in self.taken.drain().into_iter().chain(accepted.drain()) {
             contain(|| letter.as_mut().refuse(exit));
             contain(|| drop(letter));
         }
@@ -302,13 +324,13 @@ impl<S: GenServer> Hands<S> {
             }
         }
         let stop = taken.signals.stop;
-        let letter = if stop == Some(Urgency::Now) { None } else { taken.pop(core.cx.is_ready()) };
-        let Some(mut letter) = letter else {
-            return match stop {
-                Some(Urgency::Now) => Err(Turn::Ended(Exit::Killed)),
-                Some(Urgency::Graceful) => Err(Turn::Ended(Exit::Shutdown)),
-                None => Ok(None),
-            };
+        match stop {
+            None => {}
+            Some(Urgency::Graceful) => scope::set_blocked(process.blocked()),
+            Some(Urgency::Now) => return Err(Turn::Ended(Exit::Killed)),
+        }
+        let Some(mut letter) = taken.pop(core.cx.is_ready()) else {
+            return if stop.is_some() { Err(Turn::Ended(Exit::Shutdown)) } else { Ok(None) };
         };
         if !letter.as_mut().begin(&mut self.core) {
             taken.put_back(letter);
@@ -339,8 +361,18 @@ impl<S: GenServer> Drop for Life<S> {
                 "a server ended"
             );
         }
+        let was_cut_short = self.has_started && matches!(exit, Exit::Killed | Exit::Panicked { .. });
+        if was_cut_short || self.has_lost_messages {
+            self.process.system.note_undrained(&self.process.pid);
+        }
         self.ended_by.within(|| self.process.ended(&exit));
         contain(|| self.process.tell_end(exit));
+    }
+}
+
+fn note_blocked(scope: &mut Option<Box<Scope>>, servers: Option<Arc<[Pid]>>) {
+    if let Some(scope) = scope {
+        scope.set_blocked(servers);
     }
 }
 

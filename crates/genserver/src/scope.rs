@@ -13,7 +13,7 @@ use std::time::Duration;
 use pin_project_lite::pin_project;
 use tokio::time::Instant;
 
-use crate::chain::{Chain, LINKS_MAX};
+use crate::chain::{Chain, LINKS_MAX, Path, circle};
 use crate::exit::Exit;
 use crate::pid::Pid;
 use crate::system::System;
@@ -28,7 +28,9 @@ pub(crate) struct Scope {
     system: Option<System>,
     /// The latest time at which anybody waits for the handler.
     deadline: Option<Instant>,
-    /// `here` alone, as a call takes it along when nobody else waits.
+    /// The servers that wait for the start or the stop of `here`. They do not wait for its tasks.
+    blocked: Option<Arc<[Pid]>>,
+    /// `blocked` and `here`, as a call takes them along when no caller waits.
     alone: Option<Arc<[Pid]>>,
     /// Who waits for the call that is being handled.
     caller: Option<Arc<Chain>>,
@@ -67,11 +69,18 @@ impl Scope {
     fn waiting(&mut self) -> Option<Arc<[Pid]>> {
         let before = self.caller.as_ref().map_or(&[][..], |caller| caller.waiting());
         if before.is_empty() {
-            let here = self.here.as_ref()?;
-            return Some(Arc::clone(self.alone.get_or_insert_with(|| Arc::from([here.clone()]))));
+            let here = Some(self.here.as_ref()?);
+            return Some(Arc::clone(
+                self.alone.get_or_insert_with(|| chain(self.blocked.as_deref(), &[], here)),
+            ));
         }
-        let surplus = (before.len() + 1).saturating_sub(LINKS_MAX);
-        Some(before[surplus..].iter().chain(&self.here).cloned().collect())
+        Some(chain(self.blocked.as_deref(), before, self.here.as_ref()))
+    }
+
+    /// From now on these servers wait for the start or the stop of this one.
+    pub(crate) fn set_blocked(&mut self, servers: Option<Arc<[Pid]>>) {
+        self.blocked = servers;
+        self.alone = None;
     }
 
     /// From now on everything is dropped because of `exit`.
@@ -81,6 +90,14 @@ impl Scope {
         }
         self.exit = Some(exit.clone());
     }
+}
+
+/// The links of a chain, oldest first. At the limit the oldest are left out.
+fn chain(blocked: Option<&[Pid]>, callers: &[Pid], here: Option<&Pid>) -> Arc<[Pid]> {
+    let callers = &callers[(callers.len() + 1).saturating_sub(LINKS_MAX)..];
+    let Some(blocked) = blocked else { return callers.iter().chain(here).cloned().collect() };
+    let blocked = &blocked[(blocked.len() + callers.len() + 1).saturating_sub(LINKS_MAX)..];
+    blocked.iter().chain(callers).chain(here).cloned().collect()
 }
 
 /// Runs `body` in a scope.
@@ -111,6 +128,27 @@ pub(crate) fn inherited() -> Inherited {
     CURRENT.with_borrow_mut(|current| match current {
         Some(scope) => Inherited { deadline: scope.deadline, waiting: scope.waiting() },
         None => Inherited::default(),
+    })
+}
+
+/// The servers that a wait of the running handler blocks. `None` in a task, whose callers may get their reply meanwhile.
+pub(crate) fn blocked() -> Option<Arc<[Pid]>> {
+    CURRENT.with_borrow_mut(|current| current.as_mut().filter(|scope| scope.here.is_some())?.waiting())
+}
+
+/// [`Scope::set_blocked`] for the running server.
+pub(crate) fn set_blocked(servers: Option<Arc<[Pid]>>) {
+    CURRENT.with_borrow_mut(|current| {
+        if let Some(scope) = current {
+            scope.set_blocked(servers);
+        }
+    });
+}
+
+/// The cycle that a pending call to `target` is part of, if `target` has since begun to wait for the stop of the running server.
+pub(crate) fn late_cycle(target: &Pid) -> Option<Path> {
+    CURRENT.with_borrow_mut(|current| {
+        circle(&current.as_mut().filter(|scope| scope.blocked.is_some())?.waiting()?, target)
     })
 }
 

@@ -71,6 +71,17 @@ impl<R, Q: ?Sized> Slot<R, Q> {
         self.end(|stage| Err(Box::new(error(stage))));
     }
 
+    /// Fails the call, unless its handler has started.
+    pub(crate) fn withdraw(&self, error: CallError) {
+        let mut state = self.state.locked();
+        if matches!(state.progress, Progress::Queued) {
+            state.progress = Progress::Answered(Err(Box::new(error)));
+            let wakers = (state.caller.take(), state.handler.take());
+            drop(state);
+            wake(wakers);
+        }
+    }
+
     fn end(&self, answer: impl FnOnce(Stage) -> Result<R, Box<CallError>>) {
         let mut state = self.state.locked();
         let Some(stage) = state.progress.stage() else { return };

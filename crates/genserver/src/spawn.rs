@@ -8,14 +8,16 @@ use std::sync::Arc;
 use netcore::ServerName;
 use netcore::statistics::Subject;
 use tokio::sync::oneshot;
+use tokio_util::task::TaskTracker;
 
 use crate::address::LocalAddr;
 use crate::error::StartError;
 use crate::exit::{Ended, Exit};
 use crate::pid::Pid;
-use crate::process::{self, Options, Process, Role, Then};
+use crate::process::{self, AnyProcess, Options, Process, Role, Then};
 use crate::resources::Resources;
 use crate::runloop::{self, Started};
+use crate::scope;
 use crate::server::GenServer;
 use crate::system::{DIRECT, GRACE, System};
 use crate::taken::Urgency;
@@ -32,6 +34,8 @@ pub struct Spawn<S: GenServer> {
     role: Option<Role>,
     resources: Resources,
     subject: Option<Arc<Subject>>,
+    /// The dependents of its supervisor.
+    siblings: Option<TaskTracker>,
 }
 
 impl<S: GenServer> Spawn<S> {
@@ -47,6 +51,7 @@ impl<S: GenServer> Spawn<S> {
             role: None,
             resources: Resources::default(),
             subject: None,
+            siblings: None,
         }
     }
 
@@ -117,14 +122,15 @@ impl<S: GenServer> Spawn<S> {
         self.launch(None).map(LocalAddr::new)
     }
 
-    pub(crate) fn supervised(mut self) -> Self {
+    pub(crate) fn supervised(mut self, siblings: TaskTracker) -> Self {
+        self.siblings = Some(siblings);
         self.options.supervised = true;
         self
     }
 
     /// Runs the server's task, which tells `started` how the start went.
     fn launch(self, started: Option<Started>) -> Result<Arc<Process<S>>, StartError> {
-        let Self { system, name, server, options, then, role, resources, subject } = self;
+        let Self { system, name, server, options, then, role, resources, subject, siblings } = self;
         let name = name.map(checked).transpose()?;
         let routes = system.routes::<S>()?;
         let pid = Pid::new(system.node().clone(), system.incarnation(), system.number(), name);
@@ -133,8 +139,11 @@ impl<S: GenServer> Spawn<S> {
             process.subject.get_or_init(|| subject);
         }
         system.register(process.clone())?;
+        if started.is_some() {
+            process.block(process.pid.number(), scope::blocked());
+        }
         let life = runloop::run(Arc::clone(&process), server, resources, started, Traced::now());
-        system.run_server(Box::pin(life));
+        system.run_server(Box::pin(life), siblings.as_ref());
         Ok(process)
     }
 

@@ -407,11 +407,11 @@ impl<S: GenServer> Stepped<S> {
 
 impl<S: GenServer> Drop for Stepped<S> {
     fn drop(&mut self) {
-        let accepted = self.process.mailbox.close(&Exit::Shutdown);
+        let accepted = self.process.mailbox.close(&Exit::Shutdown).drain();
         let waiting = (self.taken.drain(), accepted);
         let owned = (self.core.take(), std::mem::replace(&mut self.turn, Turn::None), waiting);
         contain(|| scope::enter(&mut self.scope, || drop(owned)));
-        self.process.ended(&Exit::Shutdown);
+        self.process.dependents.end_when_dropped(&self.process.system, self.process.clone());
     }
 }
 

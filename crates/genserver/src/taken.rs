@@ -186,6 +186,11 @@ impl<S: 'static> Taken<S> {
         !self.system.is_empty() || (!self.batch.is_empty() && self.signals.may_take(ready))
     }
 
+    /// Whether an ordinary message has not begun.
+    pub(crate) fn has_messages(&self) -> bool {
+        !self.batch.is_empty() || self.rest.messages > 0
+    }
+
     /// Everything not begun, to be refused.
     ///
     /// Iterator adapters would be compiled for each type of server, at about 100 functions.

@@ -253,11 +253,11 @@ fn what_is_accepted_while_a_server_stops_is_handled_or_refused_once() {
                 }
             }
         });
-        handled.extend(mailbox.close(&Exit::Shutdown).iter().map(|letter| letter.number()));
+        handled.extend(mailbox.close(&Exit::Shutdown).drain().iter().map(|letter| letter.number()));
         let accepted = sender.join().unwrap();
         stopper.join().unwrap();
         // Accepted after the last look, it is in what `close` gives; after that, it is refused.
-        handled.extend(mailbox.close(&Exit::Shutdown).iter().map(|letter| letter.number()));
+        handled.extend(mailbox.close(&Exit::Shutdown).drain().iter().map(|letter| letter.number()));
         assert_eq!(handled.len(), usize::from(accepted));
     });
 }
@@ -293,7 +293,7 @@ fn those_who_wait_for_room_learn_that_the_server_ended() {
             let mailbox = Arc::clone(&mailbox);
             thread::spawn(move || block_on(send(&mailbox, 2)))
         };
-        assert_eq!(mailbox.close(&Exit::Killed).len(), 1);
+        assert_eq!(mailbox.close(&Exit::Killed).drain().len(), 1);
         assert!(matches!(sender.join().unwrap(), Err(Rejected::Exited(Exit::Killed))));
     });
 }

@@ -312,8 +312,14 @@ impl<M: Request> Future for Call<M> {
         loop {
             // A call that waits is polled in place. Its state is moved only when it changes.
             let admitted = match &mut this.state {
-                State::AwaitingAnswer { slot, .. } => {
-                    let answer = ready!(slot.poll_answer(context));
+                State::AwaitingAnswer { slot, target } => {
+                    let Poll::Ready(answer) = slot.poll_answer(context) else {
+                        // Something else has woken the caller, such as a request to stop.
+                        if let Some(path) = scope::late_cycle(target.pid()) {
+                            slot.withdraw(CallError::Cycle(path));
+                        }
+                        return Poll::Pending;
+                    };
                     this.end(answer.as_ref().err().map(Box::as_ref));
                     return Poll::Ready(answer.map_err(|error| *error));
                 }

@@ -95,15 +95,14 @@ impl<S: GenServer> LocalAddr<S> {
         Addr::instance(self.0.system.clone(), self.0.pid.clone())
     }
 
-    /// Stops the server and waits for it to exit. When this returns, the name is free, and `terminate` has run if the
+    /// Stops the server and waits for it to exit. When this returns, it has [ended](Self::ended), and `terminate` has run if the
     /// mode allows it.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, the server still stops.
     pub async fn stop(&self, stop: Stop) -> Exit {
-        self.0.stop(stop);
-        self.ended().await
+        process::stop(&self.0.system, &*self.0, stop).await
     }
 
     /// Stops the server as [`Stop::Graceful`] does, but passes its state to [`Spawn::on_end`](crate::Spawn::on_end) instead of
@@ -116,7 +115,7 @@ impl<S: GenServer> LocalAddr<S> {
         self.0.reclaim(within);
     }
 
-    /// Waits for the server to exit.
+    /// Waits for the server to exit. Its name is then free, its tasks and streams are dropped, and a supervisor's children have ended.
     pub async fn ended(&self) -> Exit {
         process::when_ended(&self.0.system, &*self.0).await
     }

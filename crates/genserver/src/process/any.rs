@@ -38,7 +38,11 @@ pub(crate) trait AnyProcess: Send + Sync {
     fn stop(&self, stop: Stop);
     /// Registers a watcher, or gives it back with the exit if the server has ended.
     fn watch(&self, number: u64, watcher: Watcher) -> Result<(), (Watcher, Exit)>;
+    /// Records the servers that wait for its start or stop, until `unwatch`.
+    fn block(&self, number: u64, servers: Option<Arc<[Pid]>>);
     fn unwatch(&self, number: u64);
+    /// Frees its name, and notifies its watchers.
+    fn ended(&self, exit: &Exit);
     fn tell(&self, info: Info);
     /// Rejects a cast of an unfit type now, for a sender that gets an acknowledgement.
     fn check_cast(&self, message: &Encoded<'_>) -> Result<(), Refusal>;
@@ -135,9 +139,30 @@ impl<S: GenServer> AnyProcess for Process<S> {
         Ok(())
     }
 
+    fn block(&self, number: u64, servers: Option<Arc<[Pid]>>) {
+        if let Some(servers) = servers {
+            self.end.locked().blocked.insert(number, servers);
+        }
+    }
+
     fn unwatch(&self, number: u64) {
-        let watcher = self.end.locked().watchers.remove(&number);
+        let mut end = self.end.locked();
+        end.blocked.remove(&number);
+        let watcher = end.watchers.remove(&number);
+        drop(end);
         drop(watcher);
+    }
+
+    fn ended(&self, exit: &Exit) {
+        self.system.unregister(&self.pid);
+        let watchers = {
+            let mut end = self.end.locked();
+            end.exit = Some(exit.clone());
+            std::mem::take(&mut end.watchers)
+        };
+        for (number, watcher) in watchers {
+            watcher.tell(&self.system, number, &self.pid, exit);
+        }
     }
 
     fn tell(&self, info: Info) {

@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -36,7 +35,7 @@ impl Attempt {
         let system = cx.system().clone();
         let number = system.number();
         let launched = Launched::default();
-        let start = child.start(&system, Arc::clone(&launched));
+        let start = child.start(cx, Arc::clone(&launched));
         let starting: Starting = Box::pin(trace::capture().run(async move {
             // A timer would round a start that is due up to the next millisecond.
             if due > Instant::now() {
@@ -62,7 +61,7 @@ impl Attempt {
     }
 
     /// Ends the attempt. If it has launched a server, this waits for its exit, so that its name is free.
-    pub(super) async fn cancel(self, within: Duration) -> Option<Exit> {
+    pub(super) async fn cancel(self, stop: Stop) -> Option<Exit> {
         let starting = self.starting.locked().take();
         if self.launched.locked().is_none() {
             return None;
@@ -70,7 +69,7 @@ impl Attempt {
         // Its `init` may just have returned. It must then handle its accepted messages, and terminate.
         let polled = starting.map(|mut future| future.as_mut().poll(&mut Context::from_waker(Waker::noop())));
         if let Some(Poll::Ready(Ok(server))) = polled {
-            return Some(server.stop(Stop::graceful(within)).await);
+            return Some(server.stop(stop).await);
         }
         let server = self.launched.locked().take()?;
         Some(server.stop(Stop::Now).await)

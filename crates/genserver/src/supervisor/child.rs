@@ -8,6 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
+use tokio_util::task::TaskTracker;
+
+use crate::context::Cx;
 use crate::error::StartError;
 use crate::exit::{Exit, Stop};
 use crate::lock::Lock;
@@ -16,20 +19,26 @@ use crate::pid::Pid;
 use crate::process::{self, AnyProcess};
 use crate::server::{GenServer, InitError};
 use crate::spawn::Spawn;
-use crate::supervisor::{Backoff, Restart};
+use crate::supervisor::{Backoff, Restart, Supervisor};
 use crate::system::System;
 
 /// Specifies how a [`Supervisor`](crate::Supervisor) starts and restarts one child.
 pub struct Child {
     pub(super) name: Option<String>,
     pub(super) restart: Restart,
-    pub(super) shutdown: Duration,
+    shutdown: Option<Duration>,
     pub(super) backoff: Option<Backoff>,
     start: Arc<Start>,
 }
 
-type Start = dyn Fn(System, Option<String>, Launched) -> Starting + Send + Sync;
+type Start = dyn Fn(Parent, Option<String>, Launched) -> Starting + Send + Sync;
 pub(super) type Starting = Pin<Box<dyn Future<Output = Result<AnyServer, StartError>> + Send>>;
+
+/// What a child needs of its supervisor.
+struct Parent {
+    system: System,
+    dependents: TaskTracker,
+}
 
 /// Holds a server from its launch until its `init` has succeeded, so that a cancelled start can wait for its exit.
 pub(super) type Launched = Arc<Mutex<Option<AnyServer>>>;
@@ -42,9 +51,9 @@ impl Child {
         F: Fn() -> S + Send + Sync + 'static,
     {
         let factory = Arc::new(factory);
-        Self::of(Some(name.as_ref()), move |system, name, launched| {
+        Self::of(Some(name.as_ref()), move |parent, name, launched| {
             let factory = Arc::clone(&factory);
-            Box::pin(async move { start(system, name, launched, factory()).await })
+            Box::pin(async move { start(parent, name, launched, factory()).await })
         })
     }
 
@@ -66,21 +75,21 @@ impl Child {
         Made: Future<Output = Result<S, InitError>> + Send + 'static,
     {
         let factory = Arc::new(factory);
-        Self::of(Some(name.as_ref()), move |system, name, launched| {
+        Self::of(Some(name.as_ref()), move |parent, name, launched| {
             let factory = Arc::clone(&factory);
             Box::pin(async move {
                 let server = factory().await.map_err(|source| StartError::Init { source })?;
-                start(system, name, launched, server).await
+                start(parent, name, launched, server).await
             })
         })
     }
 
     fn of(
         name: Option<&str>,
-        start: impl Fn(System, Option<String>, Launched) -> Starting + Send + Sync + 'static,
+        start: impl Fn(Parent, Option<String>, Launched) -> Starting + Send + Sync + 'static,
     ) -> Self {
         let name = name.map(str::to_owned);
-        Self { name, restart: Restart::default(), shutdown: SHUTDOWN, backoff: None, start: Arc::new(start) }
+        Self { name, restart: Restart::default(), shutdown: None, backoff: None, start: Arc::new(start) }
     }
 
     /// Sets the restart policy. Default [`Restart::Permanent`].
@@ -97,20 +106,46 @@ impl Child {
         self
     }
 
-    /// Sets the graceful shutdown timeout, after which the child is killed. Default 5 s. A supervisor of many children needs
-    /// more.
+    /// Sets how long the child may take to stop, after which it is killed.
+    ///
+    /// By default it has 5 s when it is restarted or removed. When its supervisor is stopped or the system shuts down, only the
+    /// deadline of that stop applies.
     #[must_use]
     pub fn shutdown(mut self, within: Duration) -> Self {
-        self.shutdown = within;
+        self.shutdown = Some(within);
         self
+    }
+
+    /// `has_deadline` says that the supervisor is itself killed at a deadline, and its children with it.
+    pub(super) fn stop(&self, has_deadline: bool) -> Stop {
+        Stop::graceful(self.shutdown.unwrap_or(if has_deadline { Duration::MAX } else { SHUTDOWN }))
+    }
+
+    /// Starts it within the supervisor's handler.
+    pub(super) fn start_now(
+        &self,
+        cx: &Cx<Supervisor>,
+    ) -> impl Future<Output = Result<AnyServer, StartError>> + use<> {
+        let launched = Launched::default();
+        let starting = self.start(cx, Arc::clone(&launched));
+        async move {
+            let started = starting.await;
+            // After a timeout, its `init` or a task may still be running.
+            let unfinished = launched.locked().take();
+            if let Some(server) = unfinished {
+                server.stop(Stop::Now).await;
+            }
+            started
+        }
     }
 
     pub(super) fn start(
         &self,
-        system: &System,
+        cx: &Cx<Supervisor>,
         launched: Launched,
     ) -> impl Future<Output = Result<AnyServer, StartError>> + use<> {
-        let mut starting = (self.start)(system.clone(), self.name.clone(), launched);
+        let parent = Parent { system: cx.system().clone(), dependents: cx.dependents().clone() };
+        let mut starting = (self.start)(parent, self.name.clone(), launched);
         // A factory is the user's, and runs in the supervisor: its panic is the child's failure.
         poll_fn(move |context| {
             catch_unwind(AssertUnwindSafe(|| starting.as_mut().poll(context))).unwrap_or_else(|payload| {
@@ -121,12 +156,12 @@ impl Child {
 }
 
 async fn start<S: GenServer>(
-    system: System,
+    Parent { system, dependents }: Parent,
     name: Option<String>,
     launched: Launched,
     server: S,
 ) -> Result<AnyServer, StartError> {
-    let spawn = Spawn::new(system.clone(), name, server).supervised();
+    let spawn = Spawn::new(system.clone(), name, server).supervised(dependents);
     spawn.start(|process| *launched.locked() = Some(AnyServer { system, process })).await?;
     Ok(launched.locked().take().expect("a server is launched before it starts"))
 }
@@ -144,8 +179,7 @@ impl AnyServer {
 
     /// Stops the server and waits for its end.
     pub(super) async fn stop(self, stop: Stop) -> Exit {
-        self.process.stop(stop);
-        process::when_ended(&self.system, &*self.process).await
+        process::stop(&self.system, &*self.process, stop).await
     }
 }
 

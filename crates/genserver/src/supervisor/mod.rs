@@ -17,11 +17,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use attempt::Attempted;
-use child::Launched;
 use intensity::Intensity;
 use supervised::Supervised;
 use tokio::time::Instant;
 
+use crate::chain::Callers;
 use crate::context::Cx;
 use crate::error::StartError;
 use crate::exit::Exit;
@@ -30,6 +30,7 @@ use crate::monitor::{Down, DownReason, Info, MonitorRef};
 use crate::pid::Pid;
 use crate::reply::ReplyTo;
 use crate::server::{GenServer, HandleCall, HandleCast, InitError};
+use crate::system::System;
 
 /// A server that starts its children in order, restarts them when they exit, and stops them in reverse order.
 ///
@@ -57,6 +58,9 @@ use crate::server::{GenServer, HandleCall, HandleCast, InitError};
 /// ([`System::wait_for`](crate::System::wait_for)). If restarts exceed the intensity, the supervisor stops all children and
 /// fails, which escalates to its own supervisor. Manage children at run time with [`StartChild`], [`StopChild`] and [`Children`].
 ///
+/// The supervisor handles no message while it waits for a child to start or stop. That child's calls to it fail as
+/// [`Cycle`](crate::CallError::Cycle). Make such a call in [`Cx::spawn`].
+///
 /// Restarts are immediate by default. Give a [`Backoff`] to a child that depends on something that can be away, such as a database.
 pub struct Supervisor {
     strategy: Strategy,
@@ -82,6 +86,8 @@ impl Request for StartChild {
 }
 
 /// Stops and removes a child of a running [`Supervisor`]. Replies whether the child existed.
+///
+/// The reply comes when the child has ended. A child that asks for its own stop gets it before.
 ///
 /// For a child that waits for a restart, give its [latest instance](ChildInfo::last_pid).
 #[derive(Debug)]
@@ -158,7 +164,7 @@ impl Supervisor {
     /// Starts the child at `position`.
     async fn start(&mut self, position: usize, cx: &mut Cx<Self>) -> Result<Pid, StartError> {
         let supervised = &mut self.children[position];
-        let server = supervised.child.start(cx.system(), Launched::default()).await?;
+        let server = supervised.child.start_now(cx).await?;
         let pid = server.pid().clone();
         supervised.started(server, cx);
         Ok(pid)
@@ -168,7 +174,7 @@ impl Supervisor {
     async fn stop(&mut self, range: Range<usize>, cx: &mut Cx<Self>) {
         for supervised in self.children[range].iter_mut().rev() {
             supervised.unwatch(cx);
-            supervised.stop().await;
+            supervised.stop(cx.system().is_stopping()).await;
         }
     }
 
@@ -183,6 +189,23 @@ impl Supervisor {
         self.stop(position..position + 1, cx).await;
         self.children.remove(position);
         self.attempt_waiting(cx);
+    }
+
+    async fn remove_on_request(
+        &mut self,
+        position: Option<usize>,
+        reply: ReplyTo<bool>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        let Some(position) = position else { return reply.send(false) };
+        if self.children[position].last_pid.as_ref().is_some_and(|pid| Callers::current().contains(pid)) {
+            // The child cannot stop before it has the reply.
+            let outcome = reply.send(true);
+            self.remove(position, cx).await;
+            return outcome;
+        }
+        self.remove(position, cx).await;
+        reply.send(true)
     }
 
     /// Applies the restart strategy after the child at `position` has exited, or its delayed start has failed.
@@ -287,9 +310,11 @@ impl GenServer for Supervisor {
         }
     }
 
-    async fn terminate(mut self, _why: Exit) {
+    async fn terminate(mut self, why: Exit) {
+        let has_deadline =
+            why == Exit::Shutdown || System::in_scope().is_some_and(|system| system.is_stopping());
         for supervised in self.children.iter_mut().rev() {
-            supervised.stop().await;
+            supervised.stop(has_deadline).await;
         }
     }
 }
@@ -363,9 +388,7 @@ impl HandleCall<StartChild> for Supervisor {
 impl HandleCall<StopChild> for Supervisor {
     async fn call(&mut self, StopChild(pid): StopChild, reply: ReplyTo<bool>, cx: &mut Cx<Self>) -> Outcome {
         let of_pid = |supervised: &Supervised| supervised.last_pid.as_ref() == Some(&pid);
-        let Some(position) = self.children.iter().position(of_pid) else { return reply.send(false) };
-        self.remove(position, cx).await;
-        reply.send(true)
+        self.remove_on_request(self.children.iter().position(of_pid), reply, cx).await
     }
 }
 
@@ -377,9 +400,7 @@ impl HandleCall<StopNamedChild> for Supervisor {
         cx: &mut Cx<Self>,
     ) -> Outcome {
         let of_name = |supervised: &Supervised| supervised.child.name.as_ref() == Some(&name);
-        let Some(position) = self.children.iter().position(of_name) else { return reply.send(false) };
-        self.remove(position, cx).await;
-        reply.send(true)
+        self.remove_on_request(self.children.iter().position(of_name), reply, cx).await
     }
 }
 

@@ -10,7 +10,7 @@ use super::child::{AnyServer, Child, ChildInfo};
 use super::{Restart, Supervisor};
 use crate::context::Cx;
 use crate::error::StartError;
-use crate::exit::{Exit, Stop};
+use crate::exit::Exit;
 use crate::monitor::MonitorRef;
 use crate::pid::Pid;
 use crate::reply::ReplyTo;
@@ -108,16 +108,17 @@ impl Supervised {
         }
     }
 
-    /// Stops the server or its start, and waits for its end.
-    pub(super) async fn stop(&mut self) {
+    /// Stops the server or its start, and waits for its end. `has_deadline` is that of [`Child::stop`].
+    pub(super) async fn stop(&mut self, has_deadline: bool) {
+        let stop = self.child.stop(has_deadline);
         let exit = match std::mem::replace(&mut self.state, State::Stopped) {
             State::Stopped => return,
-            State::Starting(attempt) => attempt.cancel(self.child.shutdown).await,
+            State::Starting(attempt) => attempt.cancel(stop).await,
             State::Running { server, since, .. } => {
                 if self.child.backoff.is_some_and(|backoff| since.elapsed() >= backoff.reset_after) {
                     self.failures = 0;
                 }
-                Some(server.stop(Stop::graceful(self.child.shutdown)).await)
+                Some(server.stop(stop).await)
             }
         };
         // It had already exited, and the supervisor had not yet been notified.

@@ -14,6 +14,7 @@ mod conformance;
 mod context;
 #[path = "../decoders/mod.rs"]
 mod decoders;
+mod endings;
 mod errors;
 mod foreign;
 mod hostile;
@@ -34,5 +35,6 @@ mod supervision;
 mod system;
 mod together;
 mod traces;
+mod trees;
 mod variants;
 mod versions;

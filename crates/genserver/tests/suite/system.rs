@@ -145,7 +145,7 @@ async fn shutdown_ends_by_force_when_its_time_is_up() {
     }
     settle().await;
     let began = Instant::now();
-    assert_eq!(system.shutdown(2 * SECOND).await, Stopped::Forced);
+    assert!(matches!(system.shutdown(2 * SECOND).await, Stopped::Forced { servers } if servers.len() == 3));
     assert_eq!(began.elapsed().as_secs(), 2);
     assert!(system.servers().is_empty());
 }
