@@ -9,15 +9,30 @@ use crate::{FromRingId, RingNode};
 #[derive(Clone, Copy, Debug)]
 pub struct AddressId(Text);
 
+/// The text of an address or an integer, on the stack.
 #[derive(Clone, Copy, Debug)]
-struct Text {
+pub(crate) struct Text {
     bytes: [u8; TEXT_BYTES_MAX],
     len: usize,
 }
 
 impl AsRef<[u8]> for AddressId {
     fn as_ref(&self) -> &[u8] {
-        &self.0.bytes[..self.0.len]
+        self.0.as_ref()
+    }
+}
+
+impl Text {
+    pub(crate) fn of(value: &dyn fmt::Display) -> Self {
+        let mut text = Text { bytes: [0; TEXT_BYTES_MAX], len: 0 };
+        write!(text, "{value}").expect("the longest address and the longest integer fit");
+        text
+    }
+}
+
+impl AsRef<[u8]> for Text {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes[..self.len]
     }
 }
 
@@ -36,9 +51,7 @@ macro_rules! address_id {
             type Id<'a> = AddressId;
 
             fn ring_id(&self) -> AddressId {
-                let mut text = Text { bytes: [0; TEXT_BYTES_MAX], len: 0 };
-                write!(text, "{self}").expect("the longest address fits");
-                AddressId(text)
+                AddressId(Text::of(self))
             }
         }
 

@@ -1,7 +1,7 @@
 //! [`Ring`]: a ring with generic arguments.
 //!
 //! It is a separate type because callers of [`HashRing`] rely on its concrete parameters for inference, as in
-//! `ring.owner(key.as_ref())` and `ring.remove(&name.parse()?)`.
+//! `ring.remove(&name.parse()?)`.
 
 use alloc::boxed::Box;
 use alloc::rc::Rc;
@@ -12,12 +12,9 @@ use core::ops::{Deref, DerefMut};
 
 use crate::layout::Layout;
 use crate::members::Members;
-use crate::{
-    Change, Fraction, HashRing, LoadFactor, NodeSpec, Placement, ReplicaSet, Replicas, RingError, RingNode,
-    Token, Zone,
-};
+use crate::{Change, Fraction, HashRing, NodeSpec, RingError, RingNode, Zone};
 
-/// A [`HashRing`] that takes strings as keys and node names, has relative weights, and offers the layouts of other systems.
+/// A [`HashRing`] that takes strings as node names, has relative weights, and offers the layouts of other systems.
 ///
 /// ```
 /// use hashring::Ring;
@@ -114,63 +111,6 @@ impl<N: RingNode> Ring<N> {
     /// Returns the node's share of all keys. See [`HashRing::ownership`].
     pub fn ownership(&self, node: &(impl AsRingId<N> + ?Sized)) -> Option<Fraction> {
         self.0.ownership(self.find(node)?)
-    }
-
-    /// Returns the position of a key.
-    #[inline]
-    pub fn token(&self, key: impl AsRef<[u8]>) -> Token {
-        self.0.token(key.as_ref())
-    }
-
-    /// Returns a key's owner, or `None` if no node has points.
-    #[inline]
-    pub fn owner(&self, key: impl AsRef<[u8]>) -> Option<&N> {
-        self.0.owner(key.as_ref())
-    }
-
-    /// Returns up to `count` distinct nodes, owner first. See [`HashRing::replicas`].
-    #[inline]
-    pub fn replicas(&self, key: impl AsRef<[u8]>, count: usize) -> Replicas<'_, N> {
-        self.0.replicas(key.as_ref(), count)
-    }
-
-    /// Returns up to `count` distinct nodes, counterclockwise. See [`HashRing::replicas_back`].
-    pub fn replicas_back(&self, key: impl AsRef<[u8]>, count: usize) -> Replicas<'_, N> {
-        self.0.replicas_back(key.as_ref(), count)
-    }
-
-    /// Returns a key's replicas under a placement, owner first.
-    ///
-    /// # Errors
-    ///
-    /// See [`HashRing::replica_set`].
-    pub fn replica_set(
-        &self,
-        key: impl AsRef<[u8]>,
-        placement: &Placement,
-    ) -> Result<ReplicaSet<'_, N>, RingError> {
-        self.0.replica_set(key.as_ref(), placement)
-    }
-
-    /// Returns the first node with spare capacity. See [`HashRing::owner_bounded`].
-    pub fn owner_bounded(
-        &self,
-        key: impl AsRef<[u8]>,
-        load: impl Fn(&N) -> u64,
-        factor: LoadFactor,
-    ) -> Option<&N> {
-        self.0.owner_bounded(key.as_ref(), load, factor)
-    }
-
-    /// Like `owner_bounded`, given the total load. See [`HashRing::owner_bounded_of`].
-    pub fn owner_bounded_of(
-        &self,
-        key: impl AsRef<[u8]>,
-        load: impl Fn(&N) -> u64,
-        total: u64,
-        factor: LoadFactor,
-    ) -> Option<&N> {
-        self.0.owner_bounded_of(key.as_ref(), load, total, factor)
     }
 
     fn find(&self, node: &(impl AsRingId<N> + ?Sized)) -> Option<&N> {

@@ -2,6 +2,7 @@
 
 use core::fmt;
 
+use crate::key::RingKey;
 use crate::placement::LOAD_DOWN;
 use crate::{HashRing, LoadFactor, Placement, ReplicaSet, RingError, RingNode, Token};
 
@@ -33,8 +34,8 @@ impl<N: RingNode> HashRing<N> {
 
 impl<'a, N: RingNode, F: Fn(&N) -> bool> FilteredRing<'a, N, F> {
     /// Returns the first node clockwise from a key that is up, if any.
-    pub fn owner(&self, key: impl AsRef<[u8]>) -> Option<&'a N> {
-        self.owner_at(self.ring.token(key.as_ref()))
+    pub fn owner(&self, key: impl RingKey) -> Option<&'a N> {
+        self.owner_at(self.ring.token(key))
     }
 
     /// Returns the first node clockwise from a token that is up, if any.
@@ -43,8 +44,8 @@ impl<'a, N: RingNode, F: Fn(&N) -> bool> FilteredRing<'a, N, F> {
     }
 
     /// Returns up to `count` distinct nodes that are up, owner first.
-    pub fn replicas(&self, key: impl AsRef<[u8]>, count: usize) -> impl Iterator<Item = &'a N> {
-        self.replicas_at(self.ring.token(key.as_ref()), count)
+    pub fn replicas(&self, key: impl RingKey, count: usize) -> impl Iterator<Item = &'a N> {
+        self.replicas_at(self.ring.token(key), count)
     }
 
     /// Returns up to `count` distinct nodes that are up, clockwise from a token.
@@ -59,32 +60,32 @@ impl<'a, N: RingNode, F: Fn(&N) -> bool> FilteredRing<'a, N, F> {
     /// Returns [`RingError::NotEnoughZones`] if those replicas span fewer zones than the placement requires.
     pub fn replica_set(
         &self,
-        key: impl AsRef<[u8]>,
+        key: impl RingKey,
         placement: &Placement,
     ) -> Result<ReplicaSet<'a, N>, RingError> {
-        self.ring.replica_set_among(self.ring.token(key.as_ref()), placement, &self.is_up)
+        self.ring.replica_set_among(self.ring.token(key), placement, &self.is_up)
     }
 
     /// Like [`HashRing::owner_bounded`], among the nodes that are up. Skipped nodes add neither load nor capacity.
     pub fn owner_bounded(
         &self,
-        key: impl AsRef<[u8]>,
+        key: impl RingKey,
         load: impl Fn(&N) -> u64,
         factor: LoadFactor,
     ) -> Option<&'a N> {
-        self.first_with_room(key.as_ref(), load, None, factor)
+        self.first_with_room(key.ring_key().as_ref(), load, None, factor)
     }
 
     /// Like [`owner_bounded`](Self::owner_bounded), given the `total` load of the nodes that are up. It still visits
     /// every node, to sum their weights.
     pub fn owner_bounded_of(
         &self,
-        key: impl AsRef<[u8]>,
+        key: impl RingKey,
         load: impl Fn(&N) -> u64,
         total: u64,
         factor: LoadFactor,
     ) -> Option<&'a N> {
-        self.first_with_room(key.as_ref(), load, Some(total), factor)
+        self.first_with_room(key.ring_key().as_ref(), load, Some(total), factor)
     }
 
     fn first_with_room(

@@ -2,6 +2,8 @@
 
 use core::fmt;
 
+use crate::key::RingKey;
+
 /// How a ring of given points or slots hashes its keys.
 ///
 /// ```
@@ -53,7 +55,8 @@ impl KeyHasher {
 
     /// Hashes a key.
     #[inline]
-    pub fn hash(&self, key: impl AsRef<[u8]>) -> u64 {
+    pub fn hash(&self, key: impl RingKey) -> u64 {
+        let key = key.ring_key();
         match self.function {
             Function::Narrow(hash) => u64::from(hash(key.as_ref())),
             Function::Wide(hash) => hash(key.as_ref()),

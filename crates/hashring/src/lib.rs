@@ -20,8 +20,9 @@
 //! # Ok::<(), hashring::RingError>(())
 //! ```
 //!
-//! Start with [`Ring`]. It takes strings as keys, and can also place keys like libmemcached, nginx, Redis Cluster or Kafka. It
+//! Start with [`Ring`]. It has relative weights, and can also place keys like libmemcached, nginx, Redis Cluster or Kafka. It
 //! dereferences to [`HashRing`], which has the remaining methods. [`HashRing::filter`] skips nodes that are down.
+//! All of them take strings, bytes and integers as [keys](RingKey).
 //!
 //! # How it works
 //!
@@ -104,7 +105,7 @@
 //!
 //! # Module map
 //!
-//! - rings: [`Ring`], [`HashRing`], [`Builder`], [`NodeSpec`], [`RingNode`], [`Zone`], [`Member`], [`Change`], [`RingError`]
+//! - rings: [`Ring`], [`HashRing`], [`Builder`], [`NodeSpec`], [`RingNode`], [`RingKey`], [`Zone`], [`Member`], [`Change`], [`RingError`]
 //! - replica placement: [`Replicas`], [`Placement`] over zones, [`LoadFactor`] for bounded loads, [`PartitionTable`]
 //! - other systems' layouts: the constructors of [`Ring`], and [`KeyHasher`]
 //! - down nodes: [`FilteredRing`]
@@ -145,6 +146,7 @@ mod filter;
 mod fleet;
 mod hasher;
 mod index;
+mod key;
 mod layout;
 mod members;
 mod node;
@@ -176,6 +178,7 @@ pub use error::RingError;
 pub use facade::{AsRingId, IntoNodeSpec, Ring};
 pub use filter::FilteredRing;
 pub use hasher::KeyHasher;
+pub use key::RingKey;
 pub use layout::{Fingerprint, LAYOUT_VERSION, Token};
 pub use members::Member;
 pub use node::{ID_BYTES_MAX, NodeSpec, RingNode, ZONE_BYTES_MAX, Zone};

@@ -5,6 +5,7 @@ use core::iter::FusedIterator;
 
 use crate::cells::Slot;
 use crate::error::RingError;
+use crate::key::RingKey;
 use crate::layout::Token;
 use crate::node::RingNode;
 use crate::ring::{HashRing, Inner};
@@ -152,7 +153,11 @@ impl<N: RingNode> HashRing<N> {
     ///
     /// Returns [`RingError::NotEnoughZones`] if the placement requires more zones than have points, or more zones than
     /// replicas.
-    pub fn replica_set(&self, key: &[u8], placement: &Placement) -> Result<ReplicaSet<'_, N>, RingError> {
+    pub fn replica_set(
+        &self,
+        key: impl RingKey,
+        placement: &Placement,
+    ) -> Result<ReplicaSet<'_, N>, RingError> {
         self.replica_set_at(self.token(key), placement)
     }
 
@@ -249,24 +254,31 @@ impl<N: RingNode> HashRing<N> {
     /// let mut loads = [0_u64; 10];
     /// for key in 0..1_000_u32 {
     ///     let load = |node: &u8| loads[usize::from(*node)];
-    ///     let owner = ring.owner_bounded(&key.to_le_bytes(), load, LoadFactor::percent_over(25));
+    ///     let owner = ring.owner_bounded(key, load, LoadFactor::percent_over(25));
     ///     loads[usize::from(*owner.expect("the ring has nodes"))] += 1;
     /// }
     /// assert!(loads.iter().all(|&load| load <= 125), "{loads:?}");
     /// # Ok::<(), hashring::RingError>(())
     /// ```
-    pub fn owner_bounded(&self, key: &[u8], load: impl Fn(&N) -> u64, factor: LoadFactor) -> Option<&N> {
+    pub fn owner_bounded(
+        &self,
+        key: impl RingKey,
+        load: impl Fn(&N) -> u64,
+        factor: LoadFactor,
+    ) -> Option<&N> {
         self.filter(|_| true).owner_bounded(key, load, factor)
     }
 
     /// Like `owner_bounded`, given the `total` of all loads. It also returns `None` if `total` is so low that every node is full.
     pub fn owner_bounded_of(
         &self,
-        key: &[u8],
+        key: impl RingKey,
         load: impl Fn(&N) -> u64,
         total: u64,
         factor: LoadFactor,
     ) -> Option<&N> {
+        let key = key.ring_key();
+        let key = key.as_ref();
         let weights = self.inner.members.placed_weight();
         let owner = self.first_node(key, |node, weight| factor.has_room(load(node), total, weight, weights));
         // The remaining capacity may belong to nodes that are down, which a filter leaves out.

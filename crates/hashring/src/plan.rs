@@ -7,6 +7,7 @@ use crate::balance::{Balance, Fraction};
 use crate::cells::Slot;
 use crate::diff::{RangeMove, SlotMove, told};
 use crate::error::RingError;
+use crate::key::RingKey;
 use crate::layout::Token;
 use crate::members::by_id_of_both;
 use crate::node::{NodeSpec, RingNode};
@@ -263,7 +264,7 @@ impl<N: RingNode> Transition<N> {
     }
 
     /// Returns a key's old and new owners.
-    pub fn owners(&self, key: &[u8]) -> Owners<'_, N> {
+    pub fn owners(&self, key: impl RingKey) -> Owners<'_, N> {
         self.owners_at(self.before.token(key))
     }
 

@@ -6,6 +6,7 @@ use core::fmt;
 use core::iter::FusedIterator;
 
 use crate::cells::{AHEAD, Slot};
+use crate::key::RingKey;
 use crate::layout::Token;
 use crate::node::RingNode;
 use crate::ring::{HashRing, Inner};
@@ -17,7 +18,7 @@ impl<N: RingNode> HashRing<N> {
     /// The iterator is lazy: three nodes of a thousand take three steps along the points, rarely a fourth. A walk of
     /// more than 32 points allocates one bit for every node of the ring; a shorter one allocates nothing.
     #[inline]
-    pub fn replicas(&self, key: &[u8], count: usize) -> Replicas<'_, N> {
+    pub fn replicas(&self, key: impl RingKey, count: usize) -> Replicas<'_, N> {
         self.replicas_at(self.token(key), count)
     }
 
@@ -29,7 +30,7 @@ impl<N: RingNode> HashRing<N> {
     }
 
     /// Returns distinct nodes counterclockwise from a key, nearest first. The owner gets no special position.
-    pub fn replicas_back(&self, key: &[u8], count: usize) -> Replicas<'_, N> {
+    pub fn replicas_back(&self, key: impl RingKey, count: usize) -> Replicas<'_, N> {
         let points = &self.inner.points;
         let successor = points.successor(self.token(key).get());
         let start = successor.checked_sub(1).unwrap_or(points.len().saturating_sub(1));

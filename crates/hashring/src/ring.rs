@@ -8,6 +8,7 @@ use core::iter::repeat_n;
 use crate::builder::Builder;
 use crate::cells::Slot;
 use crate::error::RingError;
+use crate::key::RingKey;
 use crate::layout::{Fingerprint, Layout, Token};
 use crate::members::{Member, Members};
 use crate::node::{ID_BYTES_MAX, NodeSpec, RingNode, ZONE_BYTES_MAX, Zone};
@@ -225,19 +226,20 @@ impl<N: RingNode> HashRing<N> {
 
     /// The position of a key.
     #[inline]
-    pub fn token(&self, key: &[u8]) -> Token {
-        self.inner.layout.token(key)
+    pub fn token(&self, key: impl RingKey) -> Token {
+        self.inner.layout.token(key.ring_key().as_ref())
     }
 
     /// Returns a key's owner, which is the node of the first point at or after the key's token. `None` when no node has
     /// points.
     #[inline]
-    pub fn owner(&self, key: &[u8]) -> Option<&N> {
+    pub fn owner(&self, key: impl RingKey) -> Option<&N> {
+        let key = key.ring_key();
         let layout = &self.inner.layout;
         if layout.fleet().is_some() {
-            return self.owner_in_fleet(key);
+            return self.owner_in_fleet(key.as_ref());
         }
-        self.owner_at(layout.token_v1(key))
+        self.owner_at(layout.token_v1(key.as_ref()))
     }
 
     #[inline(never)]

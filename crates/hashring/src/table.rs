@@ -8,6 +8,7 @@ use core::fmt;
 use crate::balance::{Balance, Fraction};
 use crate::cells::Slot;
 use crate::error::RingError;
+use crate::key::RingKey;
 use crate::layout::Token;
 use crate::node::RingNode;
 use crate::placement::LoadFactor;
@@ -84,7 +85,7 @@ impl<N: RingNode> HashRing<N> {
 impl<N: RingNode> PartitionTable<N> {
     /// The node that owns a key.
     #[inline]
-    pub fn owner(&self, key: &[u8]) -> &N {
+    pub fn owner(&self, key: impl RingKey) -> &N {
         self.owner_at(self.ring.token(key))
     }
 

@@ -7,6 +7,7 @@ use core::ops::RangeInclusive;
 
 use super::{Entry, Fleet, Source, check_point_count};
 use crate::cells::Slot;
+use crate::key::RingKey;
 use crate::points::Points;
 use crate::{Fraction, KeyHasher, NodeSpec, Ring, RingError, RingNode, Token, TokenRange};
 
@@ -96,7 +97,7 @@ impl<N: RingNode> Ring<N> {
     }
 
     /// Returns a key's slot, or `None` if the ring was not built from slots.
-    pub fn slot(&self, key: impl AsRef<[u8]>) -> Option<u32> {
+    pub fn slot(&self, key: impl RingKey) -> Option<u32> {
         let fleet = self.inner.layout.fleet()?;
         Some(fleet.hash_slots()?.of_hash(fleet.hasher.hash(key)))
     }
