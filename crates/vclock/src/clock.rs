@@ -1,6 +1,7 @@
 //! The vector clock.
 
 use alloc::borrow::ToOwned;
+use alloc::format;
 use alloc::vec::Vec;
 use core::borrow::Borrow;
 use core::cmp::Ordering;
@@ -20,7 +21,7 @@ use crate::{Causality, CounterOverflow, Dot, DotRange};
 /// built.
 ///
 /// Clocks are partially ordered, so they implement [`PartialOrd`] but not `Ord`. [`compare`](Self::compare) distinguishes the
-/// four outcomes. `A` identifies an actor: a writer that never reuses a count.
+/// four outcomes, and [`total_cmp`](Self::total_cmp) sorts a history. `A` identifies an actor: a writer that never reuses a count.
 ///
 /// Counts are not validated. An untrusted clock may claim `u64::MAX` events of an actor, and after merging it you can never
 /// [increment](Self::increment) that actor again. As a defence, a node can reject any clock that has more of the node's own
@@ -112,6 +113,34 @@ impl<A: Ord> VClock<A> {
             return Causality::Equal;
         }
         causality::compare(&self.entries, &other.entries)
+    }
+
+    /// A total order that extends the causal one, for listing a history: a clock comes after every clock that it dominates.
+    ///
+    /// Clocks with fewer events come first. Among those with equally many, the one with more events of the first actor that differs does.
+    /// Only equal clocks compare as equal, so all nodes list concurrent clocks alike. That order says nothing about time.
+    ///
+    /// ```
+    /// use vclock::VClock;
+    ///
+    /// let mut history = [
+    ///     VClock::from_iter([("ash", 2), ("birch", 1)]),
+    ///     VClock::from_iter([("ash", 1), ("birch", 1)]),
+    ///     VClock::from_iter([("ash", 2)]),
+    ///     VClock::from_iter([("ash", 1)]),
+    /// ];
+    /// history.sort_by(VClock::total_cmp);
+    /// let listed = history.map(|clock| clock.to_string());
+    /// assert_eq!(listed, ["{ash: 1}", "{ash: 2}", "{ash: 1, birch: 1}", "{ash: 2, birch: 1}"]);
+    /// ```
+    pub fn total_cmp(&self, other: &Self) -> Ordering {
+        let events = |clock: &Self| clock.iter().map(|(_, count)| u128::from(count)).sum::<u128>();
+        events(self).cmp(&events(other)).then_with(|| {
+            let mut counts = causality::join(&self.entries, &other.entries);
+            counts
+                .find(|(_, here, there)| here != there)
+                .map_or(Ordering::Equal, |(_, here, there)| there.cmp(&here))
+        })
     }
 
     /// Returns whether this clock has seen every event of `other`. A clock descends from itself.
@@ -272,6 +301,14 @@ impl<A: Hash> Hash for VClock<A> {
 impl<A: fmt::Debug> fmt::Debug for VClock<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self).finish()
+    }
+}
+
+/// The actors in order, with their counts: `{ash: 2, birch: 1}`. It is for people. To read a clock back, use its [token](VClock::to_token).
+impl<A: fmt::Display> fmt::Display for VClock<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let entries: Vec<_> = self.iter().map(|(actor, count)| format!("{actor}: {count}")).collect();
+        f.pad(&format!("{{{}}}", entries.join(", ")))
     }
 }
 

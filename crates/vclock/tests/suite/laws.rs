@@ -394,3 +394,34 @@ proptest! {
 fn replicas_without_an_actor_of_their_own_are_refused() {
     let _ = strategies::dvv_replicas(vec![b'a', b'b', b'b'], 0..4);
 }
+
+proptest! {
+    #![proptest_config(config())]
+
+    #[test]
+    fn the_total_order_extends_causality(one in clock(), other in clock(), third in clock()) {
+        let mut clocks = [merged(&one, &other), one.meet(&third), one, other, third];
+        clocks.sort_by(VClock::total_cmp);
+        for (at, earlier) in clocks.iter().enumerate() {
+            for later in &clocks[at..] {
+                let order = earlier.total_cmp(later);
+                prop_assert!(order.is_le() && !earlier.dominates(later));
+                prop_assert_eq!(order.is_eq(), earlier == later);
+                prop_assert_eq!(later.total_cmp(earlier), order.reverse());
+            }
+        }
+    }
+}
+
+#[test]
+fn the_total_order_holds_for_the_largest_counts() {
+    let smaller = VClock::from_iter([("ash", u64::MAX)]);
+    let larger = VClock::from_iter([("ash", u64::MAX), ("birch", 1)]);
+    assert!(smaller.total_cmp(&larger).is_lt());
+}
+
+#[test]
+fn a_clock_is_shown_with_its_actors_in_order() {
+    assert_eq!(VClock::from_iter([("birch", 1), ("ash", 2)]).to_string(), "{ash: 2, birch: 1}");
+    assert_eq!(format!("{:4}|", VClock::<u8>::new()), "{}  |");
+}
