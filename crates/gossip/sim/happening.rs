@@ -31,7 +31,7 @@ impl fmt::Display for Happening {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self::Deliver { from, to, bytes, .. } = self else { return write!(formatter, "{self:?}") };
         let spoken = Protocols { oldest: 0, newest: u8::MAX };
-        let message = Frame::decode_within(spoken, bytes).map(|frame| frame.message);
+        let message = Frame::decode_within(spoken, bytes).map(|(frame, _)| frame.message);
         let message = message.map_or_else(|error| error.to_string(), |message| format!("{message:?}"));
         write!(formatter, "{from} -> {to}: {}", message.split([' ', '(']).next().unwrap_or_default())
     }

@@ -37,6 +37,8 @@
 //! Each node probes one member per second, in rotation. [`Liveness`](Message::Liveness) carries probes, their answers, and
 //! reports about other nodes. See the diagram in [`liveness`](crate::liveness).
 //!
+//! A message that may give its receiver a first list of members is followed by a trailer, with the members that are down.
+//!
 //! # Leaving and removal
 //!
 //! A tombstone propagates like any other record. A node that missed its own removal finds out when it sends a frame, because
@@ -51,7 +53,7 @@ use netcore::{Address, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::proto::liveness::Signal;
+use crate::proto::liveness::{Report, Signal};
 use crate::proto::{Context, Digest, Dot, Ended, Fact, Floor, Hash, Protocols, RECORD_BYTES_MAX, Record};
 use crate::ring_name::RingName;
 
@@ -78,6 +80,13 @@ pub struct Frame {
     pub header: Header,
     /// The message.
     pub message: Message,
+}
+
+/// What follows a message, unless it is empty. Earlier releases ignore it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Trailer {
+    /// The members that are down, as the sender sees them.
+    pub(crate) down: Vec<Report>,
 }
 
 /// The messages of the gossip protocol. The variants are in the order of their wire tags: append only.
@@ -211,13 +220,16 @@ impl Frame {
     /// The bytes of the frame, in this build's version.
     #[must_use]
     pub fn encode(header: &Header, message: &Message) -> Bytes {
-        Self::encode_as(PROTOCOL, header, message)
+        Self::encode_as(PROTOCOL, header, message, &Trailer::default())
     }
 
     /// Encodes the frame in a version that the receiver supports. All current versions have the same encoding.
-    pub(crate) fn encode_as(version: u8, header: &Header, message: &Message) -> Bytes {
+    pub(crate) fn encode_as(version: u8, header: &Header, message: &Message, trailer: &Trailer) -> Bytes {
         let start = [MAGIC[0], MAGIC[1], MAGIC[2], MAGIC[3], version].to_vec();
-        let bytes = postcard::to_extend(&(header, message), start);
+        let mut bytes = postcard::to_extend(&(header, message), start);
+        if !trailer.down.is_empty() {
+            bytes = bytes.and_then(|bytes| postcard::to_extend(trailer, bytes));
+        }
         bytes.expect("the types of a frame always serialise, and a vector takes every byte").into()
     }
 
@@ -227,11 +239,11 @@ impl Frame {
     ///
     /// Returns [`FrameError`] if the frame is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
-        Self::decode_within(Protocols { oldest: PROTOCOL, newest: PROTOCOL }, bytes)
+        Self::decode_within(Protocols { oldest: PROTOCOL, newest: PROTOCOL }, bytes).map(|(frame, _)| frame)
     }
 
-    /// Reads a frame of one of these versions.
-    pub(crate) fn decode_within(spoken: Protocols, bytes: &[u8]) -> Result<Self, FrameError> {
+    /// Reads a frame of one of these versions. A trailer that cannot be read counts as empty.
+    pub(crate) fn decode_within(spoken: Protocols, bytes: &[u8]) -> Result<(Self, Trailer), FrameError> {
         let (magic, rest) = bytes.split_first_chunk().ok_or(FrameError::NotGossip)?;
         if *magic != MAGIC {
             return Err(FrameError::NotGossip);
@@ -240,7 +252,7 @@ impl Frame {
         if !(spoken.oldest..=spoken.newest).contains(version) {
             return Err(FrameError::Version { version: *version });
         }
-        let (header, message) = postcard::from_bytes(rest).map_err(|_| FrameError::Malformed)?;
+        let ((header, message), rest) = postcard::take_from_bytes(rest).map_err(|_| FrameError::Malformed)?;
         let frame = Self { header, message };
         let (records, floors) = (frame.message.records(), frame.message.floors());
         // A frame no longer than the longest record has none that is longer.
@@ -250,7 +262,11 @@ impl Frame {
                 records.iter().all(Record::is_within_limits) && floors.iter().all(Floor::is_within_limits)
             }
         };
-        if is_within_limits { Ok(frame) } else { Err(FrameError::OverLimit) }
+        if is_within_limits {
+            Ok((frame, postcard::from_bytes(rest).unwrap_or_default()))
+        } else {
+            Err(FrameError::OverLimit)
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hashring::{Fingerprint, HashRing, RingNode, Zone};
+use hashring::{Fingerprint, HashRing, RingKey, RingNode, Zone};
 use netcore::{Address, Incarnation, NodeId};
 
 use crate::proto::liveness::Liveness;
@@ -53,7 +53,7 @@ impl View {
 
     /// Returns a key's preference list: its replicas, owner first, each with whether it is up. A down member keeps its place,
     /// and callers skip it.
-    pub fn preference(&self, key: &[u8], replicas: usize) -> impl Iterator<Item = Preference<'_>> {
+    pub fn preference(&self, key: impl RingKey, replicas: usize) -> impl Iterator<Item = Preference<'_>> {
         let members = self.ring.replicas(key, replicas).filter_map(|node| self.member(&node.id));
         members.map(|member| Preference { member, up: member.is_up() })
     }

@@ -52,8 +52,9 @@ impl Verdict {
 
 impl Machine {
     pub(crate) fn on_frame(&mut self, from: &NodeId, bytes: &[u8], now: Now) {
-        let Frame { header, message } = match Frame::decode_within(self.settings.protocols, bytes) {
-            Ok(frame) => frame,
+        let (Frame { header, message }, trailer) = match Frame::decode_within(self.settings.protocols, bytes)
+        {
+            Ok(decoded) => decoded,
             Err(error) => {
                 self.out.stats.bad_frames += 1;
                 return self.out.emit(Event::BadFrame { id: from.clone(), error });
@@ -89,7 +90,10 @@ impl Machine {
                 self.liveness.observe(Observed::Goodbye { id: from.clone() }, now);
                 self.out.emit(Event::Goodbye { id: from.clone() });
             }
-            message => self.on_message(from, &header, message, now),
+            message => {
+                self.on_message(from, &header, message, now);
+                self.on_trailer(from, trailer, now);
+            }
         }
     }
 

@@ -363,7 +363,7 @@ impl Machine {
     }
 
     pub(crate) fn send_as(&mut self, to: &NodeId, header: &Header, message: &Message) {
-        let bytes = Frame::encode_as(self.version_for(to), header, message);
+        let bytes = Frame::encode_as(self.version_for(to), header, message, &self.trailer_of(message));
         let ahead = matches!(message, Message::Liveness(_));
         self.out.act(Action::Send { to: to.clone(), bytes, ahead });
     }

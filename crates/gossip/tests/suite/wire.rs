@@ -139,6 +139,15 @@ fn frames_keep_their_bytes() {
     );
 }
 
+/// So a release that does not know a trailer reads the message before it.
+#[test]
+fn bytes_after_a_message_are_ignored() {
+    for message in messages() {
+        let bytes = [&Frame::encode(&header(), &message)[..], &[0xff; 7]].concat();
+        assert_eq!(Frame::decode(&bytes).unwrap().message, message);
+    }
+}
+
 #[test]
 fn other_versions_and_other_bytes_are_named() {
     let good = Frame::encode(&header(), &Message::Goodbye).to_vec();

@@ -122,6 +122,7 @@ const ALSO: &[(&str, &str, &str)] = &[
     ("control", "Response", "VERSION"),
     ("gossip", "Header", "PROTOCOL"),
     ("gossip", "Message", "PROTOCOL"),
+    ("gossip", "Trailer", "PROTOCOL"),
     ("groups", "Message", "PROTOCOL"),
     ("groups", "Reply", "PROTOCOL"),
     ("table", "Envelope", "PROTOCOL"),

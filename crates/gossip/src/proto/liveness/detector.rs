@@ -6,7 +6,7 @@ use std::sync::Arc;
 use netcore::{Incarnation, NodeId};
 
 use super::pace::Pace;
-use super::signal::Signal;
+use super::signal::{Report, Signal};
 use super::swim::Swim;
 
 /// The state of a member, as this node sees it.
@@ -148,6 +148,12 @@ pub trait FailureDetector: fmt::Debug + Send {
     /// Returns whether a down node stopped gracefully, or `false` if that is unknown.
     fn has_stopped(&self, _id: &NodeId) -> bool {
         false
+    }
+
+    /// Returns a report for each member that is down. They travel with the list of members, and the detector of a node that has just
+    /// started gets them as an [`Input::Signal`]. Without them, that node has to find each failure itself.
+    fn down_reports(&self) -> Vec<Report> {
+        Vec::new()
     }
 
     /// Returns the milliseconds between detecting the first and the last of many simultaneous failures, in a ring of size

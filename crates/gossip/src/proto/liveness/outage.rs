@@ -92,6 +92,11 @@ impl Outages {
         self.met.insert(id.clone());
     }
 
+    /// Whether a member has had a session with this node since it started.
+    pub(crate) fn has_met(&self, id: &NodeId) -> bool {
+        self.met.contains(id)
+    }
+
     /// A member has exactly this node's roster.
     pub(crate) fn agreed(&mut self, id: &NodeId) {
         self.stops.agreed(id);

@@ -165,6 +165,10 @@ impl Peers {
         None
     }
 
+    pub(super) fn down(&self) -> impl Iterator<Item = &NodeId> {
+        self.down.iter()
+    }
+
     pub(super) fn down_count(&self) -> usize {
         self.down.len()
     }

@@ -398,6 +398,10 @@ impl FailureDetector for Swim {
         self.peers.get(id).is_some_and(|peer| matches!(&peer.state, State::Down { by } if by == id))
     }
 
+    fn down_reports(&self) -> Vec<Report> {
+        self.peers.down().filter_map(|id| self.peers.get(id)?.accusation(id)).collect()
+    }
+
     fn settled_ms(&self, members: usize) -> u64 {
         self.pace.suspicion_max_ms(members).saturating_add(2 * self.pace.interval_ms)
     }

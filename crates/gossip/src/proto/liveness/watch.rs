@@ -1,12 +1,14 @@
 //! The machine's use of its failure detector: it supplies the members, relays the messages, and applies the removal policy.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use netcore::{Incarnation, NodeId};
 
-use super::{FailureDetector, Input, Liveness, Mark, Outages, Output, Talk};
+use super::swim::REPORTS_TAKEN_MAX;
+use super::{FailureDetector, Input, Liveness, Mark, Outages, Output, Signal, Talk};
 use crate::event::{Cause, Event};
-use crate::message::Message;
+use crate::message::{Message, Trailer};
 use crate::proto::machine::Machine;
 use crate::proto::ports::{Action, Command, Now, Token};
 use crate::proto::roster::{Entry, OwnRecord, Record};
@@ -79,6 +81,42 @@ impl Machine {
                     self.liveness.outages.removed(id, now.mono_ms);
                 }
             }
+        }
+    }
+
+    /// The down members that the receiver of a message may hear of for the first time. A node that has restarted with a complete
+    /// roster gets only a digest.
+    pub(crate) fn trailer_of(&self, message: &Message) -> Trailer {
+        let mut down = match message {
+            Message::Digest(_)
+            | Message::Delta(_)
+            | Message::Snapshot(_)
+            | Message::Meet(_)
+            | Message::MeetAck(_) => self.liveness.detector.down_reports(),
+            Message::Rumor { records, .. } => {
+                let carried: BTreeSet<_> = records.iter().map(|record| &record.id).collect();
+                let mut down = self.liveness.detector.down_reports();
+                down.retain(|report| carried.contains(&report.id));
+                down
+            }
+            _ => Vec::new(),
+        };
+        down.truncate(REPORTS_TAKEN_MAX);
+        Trailer { down }
+    }
+
+    /// Adopts the reports on members that this node has never had a session with, before it publishes the view that has them. It has
+    /// its own evidence about the others, which a member from the other side of a partition would report all at once.
+    pub(crate) fn on_trailer(&mut self, from: &NodeId, Trailer { mut down }: Trailer, now: Now) {
+        if down.is_empty() || !self.is_member(from) {
+            return;
+        }
+        // The detector ignores reports on members that it does not watch yet.
+        self.update_links(now);
+        down.retain(|report| report.id != self.settings.id && !self.liveness.outages.has_met(&report.id));
+        if !down.is_empty() {
+            let signal = Signal { talk: Talk::Tell, news: down };
+            self.liveness.observe(Input::Signal { from: from.clone(), signal }, now);
         }
     }
 

@@ -1,11 +1,14 @@
 //! Rings whose nodes are restarted: one after the other, all at once, and into a later version of the protocol.
+//! And what a node that starts knows about members that are down.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use gossip::{Config, MemoryStore, Reach};
+use gossip::liveness::Liveness;
+use gossip::{Config, MemoryStore, Reach, View};
 use netkernel::MemoryNetwork;
 
-use super::common::{SECOND, TestNode, id, ring, start_at, start_with};
+use super::common::{SECOND, TestNode, id, ring, start, start_at, start_with};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -162,4 +165,76 @@ async fn nodes_of_two_protocol_versions_are_one_ring() {
     }
     ring.agree(NAMES.len()).await;
     ring.weighs("c", 14).await;
+}
+
+/// A ring in which `d` has crashed and `e` has stopped, a minute ago.
+async fn with_two_down() -> Ring {
+    let mut ring = Ring::formed().await;
+    ring.nodes[3].take().unwrap().kernel.shutdown(Duration::ZERO).await;
+    ring.stop(4).await;
+    tokio::time::sleep(60 * SECOND).await;
+    ring
+}
+
+fn down(view: &View) -> Vec<&str> {
+    let down = view.members().iter().filter(|member| member.liveness == Liveness::Down);
+    down.map(|member| member.id.as_str()).collect()
+}
+
+/// Waits for the first view that has `d` and `e`.
+async fn first_view_has_them_down(node: &TestNode) {
+    let view = node.until(|view| ["d", "e"].iter().all(|name| view.member(&id(name)).is_some())).await;
+    assert_eq!(down(&view), ["d", "e"], "{}", node.id());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_learns_who_is_down_with_its_first_list_of_members() {
+    let ring = with_two_down().await;
+    let new = start(&ring.network, "new", "ring").await;
+    new.gossip.meet(&ring.node(0).address()).await.unwrap();
+    assert_eq!(down(&new.gossip.view()), ["d", "e"]);
+
+    let met = start(&ring.network, "met", "ring").await;
+    ring.node(1).gossip.meet(&met.address()).await.unwrap();
+    first_view_has_them_down(&met).await;
+
+    let inserted = start(&ring.network, "inserted", "ring").await;
+    ring.node(2).gossip.insert(inserted.id(), inserted.address(), None, false).await.unwrap();
+    first_view_has_them_down(&inserted).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_gets_the_members_as_a_rumour_learns_who_is_down_too() {
+    let ring = with_two_down().await;
+    let (one, other) =
+        (start(&ring.network, "one", "ring").await, start(&ring.network, "other", "ring").await);
+    other.gossip.meet(&one.address()).await.unwrap();
+    tokio::time::sleep(5 * SECOND).await;
+    NAMES.iter().for_each(|name| ring.network.cut(name, "other"));
+    one.gossip.meet(&ring.node(0).address()).await.unwrap();
+    first_view_has_them_down(&other).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_node_learns_who_is_down_from_the_first_member_that_answers() {
+    let mut ring = with_two_down().await;
+    ring.stop(2).await;
+    ring.start(2, config()).await;
+    tokio::time::sleep(SECOND / 20).await;
+    assert_eq!(down(&ring.node(2).gossip.view()), ["d", "e"]);
+    ring.start(3, config()).await;
+    ring.start(4, config()).await;
+    ring.agree(NAMES.len()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_down_only_for_the_seed_refutes_that() {
+    let ring = Ring::formed().await;
+    NAMES[..4].iter().for_each(|name| ring.network.cut(name, "e"));
+    ring.node(0).until(|view| down(view) == ["e"]).await;
+    let new = start(&ring.network, "new", "ring").await;
+    new.gossip.meet(&ring.node(0).address()).await.unwrap();
+    let joined = tokio::time::Instant::now();
+    new.until(|view| down(view).is_empty()).await;
+    assert!(joined.elapsed() < 2 * SECOND, "{:?}", joined.elapsed());
 }
