@@ -5,6 +5,7 @@
 //! | address | a call returns | a cast returns |
 //! |---|---|---|
 //! | [`LocalAddr`], [`Addr`] | [`Call`] | [`Cast`] |
+//! | [`ByKey`] | [`HolderCall`] | [`ReplicaCast`] |
 //! | [`KeyAddr`] | [`KeyCall`] | [`KeyCast`] |
 //! | `DurableAddr` | `DurableCall` | `DurableCall` |
 //!
@@ -12,6 +13,9 @@
 //! [`Addr`]: genserver::Addr
 //! [`Call`]: genserver::Call
 //! [`Cast`]: genserver::Cast
+//! [`ByKey`]: crate::ByKey
+//! [`HolderCall`]: crate::HolderCall
+//! [`ReplicaCast`]: crate::ReplicaCast
 //! [`KeyAddr`]: keyed::KeyAddr
 //! [`KeyCall`]: keyed::KeyCall
 //! [`KeyCast`]: keyed::KeyCast

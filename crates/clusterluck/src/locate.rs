@@ -2,7 +2,7 @@
 
 use genserver::{Addr, GenServer, Locate, Located};
 use gossip::{Preference, RingMember};
-use hashring::{Fingerprint, HashRing};
+use hashring::{Fingerprint, HashRing, RingKey};
 
 use crate::client::Client;
 use crate::cluster::Cluster;
@@ -51,15 +51,15 @@ impl Cluster {
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let cluster = Cluster::builder("one").cookie(Cookie::generate()?).start().await?;
     /// # cluster.spawn("visits", Visits(0)).await?;
-    /// let visits = cluster.addrs_of_key::<Visits>(b"user:42", 1, "visits");
+    /// let visits = cluster.addrs_of_key::<Visits>("user:42", 1, "visits");
     /// let owners = visits.first().expect("the ring has members");
     /// assert_eq!(owners.call(Visit("user:42".into())).await?, 1);
     /// # Ok(())
     /// # }
     /// ```
     #[must_use]
-    pub fn addrs_of_key<S: GenServer>(&self, key: &[u8], count: usize, name: &str) -> Vec<Addr<S>> {
-        self.servers().addrs_of_key(self, key, count, name)
+    pub fn addrs_of_key<S: GenServer>(&self, key: impl RingKey, count: usize, name: &str) -> Vec<Addr<S>> {
+        self.servers().addrs_of_key(self, key.ring_key().as_ref(), count, name)
     }
 }
 
@@ -77,7 +77,12 @@ impl Cluster {
     /// Like [`addrs_of_key`](Self::addrs_of_key), each with whether this node considers its node up, so that a
     /// caller need not wait for a node that is probably down.
     #[must_use]
-    pub fn replicas_of_key<S: GenServer>(&self, key: &[u8], count: usize, name: &str) -> Vec<Replica<S>> {
+    pub fn replicas_of_key<S: GenServer>(
+        &self,
+        key: impl RingKey,
+        count: usize,
+        name: &str,
+    ) -> Vec<Replica<S>> {
         let view = self.view();
         let replica = |preference: Preference<'_>| Replica {
             addr: self.addr(&preference.member.id, name),
@@ -91,7 +96,7 @@ impl Client {
     /// The gen_servers named `name` on up to `count` replicas of a key, the owner first. The client keeps a session
     /// with each of these nodes from now on.
     #[must_use]
-    pub fn addrs_of_key<S: GenServer>(&self, key: &[u8], count: usize, name: &str) -> Vec<Addr<S>> {
-        self.locate(key, count).nodes.iter().map(|node| self.addr(node, name)).collect()
+    pub fn addrs_of_key<S: GenServer>(&self, key: impl RingKey, count: usize, name: &str) -> Vec<Addr<S>> {
+        self.locate(key.ring_key().as_ref(), count).nodes.iter().map(|node| self.addr(node, name)).collect()
     }
 }

@@ -38,13 +38,13 @@ fn name(node: &Cluster) -> String {
     node.id().to_string()
 }
 
-async fn client(network: &MemoryNetwork, seed: &Cluster) -> Client {
+pub(crate) async fn client(network: &MemoryNetwork, seed: &Cluster) -> Client {
     let builder = Client::builder().cookie(cookie(false)).transport(network.host("client"));
     builder.seed(seed.address().to_string()).connect().await.unwrap()
 }
 
 /// A key that the node owns.
-fn key_of(owner: &Cluster) -> String {
+pub(crate) fn key_of(owner: &Cluster) -> String {
     let owns = |key: &String| owner.view().ring().owner(key.as_bytes()).unwrap().id == owner.id();
     (0..).map(|number| format!("user:{number}")).find(owns).unwrap()
 }

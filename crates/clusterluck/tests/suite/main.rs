@@ -4,6 +4,7 @@
 #[cfg(all(feature = "service", feature = "sim", feature = "workflow"))]
 mod app;
 mod away;
+mod by_key;
 mod calling;
 #[cfg(all(feature = "service", feature = "sim", feature = "workflow"))]
 mod clean_up;
