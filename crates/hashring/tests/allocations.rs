@@ -80,24 +80,21 @@ fn lookups_of_keys_allocate_nothing() {
     for ring in rings() {
         let placed = ring.weights().filter(|(_, weight)| *weight > 0).count();
         for key in keys() {
-            let token = ring.token(&key);
-            let owner = ring.owner(&key);
-            assert_eq!(calls(|| assert_eq!(ring.owner_at(ring.token(&key)), owner)), 0);
+            let token = ring.token(key);
+            let owner = ring.owner(key);
+            assert_eq!(calls(|| assert_eq!(ring.owner_at(ring.token(key)), owner)), 0);
             assert_eq!(calls(|| assert!(ring.owners_batch([token; 16]).iter().all(|one| *one == owner))), 0);
             // More of a dozen nodes may be more than 32 points away.
             for count in [0, 1, 3] {
                 let due = placed.min(count);
-                assert_eq!(calls(|| assert_eq!(ring.replicas(&key, count).count(), due)), 0);
+                assert_eq!(calls(|| assert_eq!(ring.replicas(key, count).count(), due)), 0);
                 assert_eq!(calls(|| assert_eq!(ring.replicas_at(token, count).clone().count(), due)), 0);
-                assert_eq!(
-                    calls(|| assert_eq!(ring.replicas_back(&key, count).last().is_some(), due > 0)),
-                    0
-                );
+                assert_eq!(calls(|| assert_eq!(ring.replicas_back(key, count).last().is_some(), due > 0)), 0);
             }
             for placement in [Placement::anywhere(3), Placement::spread(3), Placement::spread(3).at_least(3)]
             {
                 let read = || {
-                    let set = ring.replica_set(&key, &placement);
+                    let set = ring.replica_set(key, &placement);
                     let again = ring.replica_set_at(token, &placement);
                     set.map(Iterator::count) == again.map(|set| set.clone().count())
                 };
@@ -106,8 +103,8 @@ fn lookups_of_keys_allocate_nothing() {
             let (load, factor) = (|id: &u64| id % 3, LoadFactor::percent_over(25));
             let total: u64 = ring.nodes().map(load).sum();
             let bounded = || {
-                let owner = ring.owner_bounded(&key, load, factor);
-                owner.is_some() == ring.owner_bounded_of(&key, load, total, factor).is_some()
+                let owner = ring.owner_bounded(key, load, factor);
+                owner.is_some() == ring.owner_bounded_of(key, load, total, factor).is_some()
             };
             assert_eq!(calls(|| assert!(bounded())), 0);
         }
@@ -158,9 +155,9 @@ fn lookups_in_a_table_allocate_nothing() {
     let (one, other) = (table(&ring), table(&fewer));
     let read = || {
         for key in keys() {
-            let token = ring.token(&key);
+            let token = ring.token(key);
             let partition = one.partition_of(token);
-            assert_eq!(one.owner(&key), one.owner_at(token));
+            assert_eq!(one.owner(key), one.owner_at(token));
             assert_eq!(one.owner_of(partition), one.owner_at(token));
             assert!(one.range(partition).contains(token));
         }
@@ -186,7 +183,7 @@ fn what_is_known_of_a_change_is_read_without_allocating() {
             assert!(step.gaining().count() + step.losing().count() > 0 && step.sources().next().is_some());
         }
         for key in keys() {
-            assert_eq!(transition.owners(&key), transition.owners_at(ring.token(&key)));
+            assert_eq!(transition.owners(key), transition.owners_at(ring.token(key)));
         }
         assert!(transition.before() == &ring && transition.after() != &ring);
         assert_eq!(snapshot.members().len(), ring.len());
@@ -200,9 +197,9 @@ fn long_walks_allocate_a_bit_a_node_and_long_lists_their_slots() {
     let ring = HashRing::builder().nodes((0..1_000_u64).map(|id| NodeSpec::new(id).weight(4)));
     let ring = ring.build().expect("within the limits");
     for key in keys().take(10) {
-        assert_eq!(calls(|| ring.replicas(&key, 16).count()), 0);
-        assert_eq!(allocations(|| ring.replicas(&key, 200).count()), (1, 1_000_usize.div_ceil(64) * 8));
-        let set = |count| ring.replica_set(&key, &Placement::anywhere(count)).map(Iterator::count);
+        assert_eq!(calls(|| ring.replicas(key, 16).count()), 0);
+        assert_eq!(allocations(|| ring.replicas(key, 200).count()), (1, 1_000_usize.div_ceil(64) * 8));
+        let set = |count| ring.replica_set(key, &Placement::anywhere(count)).map(Iterator::count);
         assert_eq!(calls(|| assert_eq!(set(16), Ok(16))), 0);
         assert!(calls(|| assert_eq!(set(17), Ok(17))) > 0);
     }

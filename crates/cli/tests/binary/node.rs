@@ -58,7 +58,7 @@ async fn no_call_waits_for_a_node_that_was_killed() {
     assert_eq!(refused, CallError::NotConnected { node: echo.node().clone() });
     for key in 0..20 {
         // The caller itself holds keys, too, and has no such server.
-        let called = caller.call_holder::<Echo, _>(&[key], 3, echo::NAME, say()).await;
+        let called = caller.call_holder::<Echo, _>([key], 3, echo::NAME, say()).await;
         assert_eq!(called.map(|heard| heard.node), Ok("n1".to_owned()));
     }
 }

@@ -46,12 +46,12 @@ fn filter_answers_like_a_ring_without_the_skipped_nodes() {
         let up = ring.filter(is_up);
         let smaller = HashRing::builder().nodes((0..7).filter(is_up).map(spec)).build().unwrap();
         for key in (0..20).map(|key| [mask, key]) {
-            assert_eq!(up.owner(key), smaller.owner(&key));
-            assert!(up.replicas(key, 3).eq(smaller.replicas(&key, 3)));
-            assert_eq!(up.owner_bounded(key, load, FACTOR), smaller.owner_bounded(&key, load, FACTOR));
+            assert_eq!(up.owner(key), smaller.owner(key));
+            assert!(up.replicas(key, 3).eq(smaller.replicas(key, 3)));
+            assert_eq!(up.owner_bounded(key, load, FACTOR), smaller.owner_bounded(key, load, FACTOR));
             for placement in [Placement::anywhere(3), Placement::spread(4), Placement::spread(3).at_least(2)]
             {
-                let expected = smaller.replica_set(&key, &placement).map(Vec::from_iter);
+                let expected = smaller.replica_set(key, &placement).map(Vec::from_iter);
                 assert_eq!(up.replica_set(key, &placement).map(Vec::from_iter), expected);
             }
         }

@@ -108,9 +108,9 @@ fn fault_16_a_key_that_equals_a_points_name_does_not_land_on_it() {
 fn replicas_are_distinct_and_begin_with_the_owner() {
     let ring = HashRing::from_nodes(["a", "b", "c"]).expect("within the limits");
     for key in 0..if cfg!(miri) { 10 } else { 1_000_u32 } {
-        let replicas: Vec<_> = ring.replicas(&key.to_le_bytes(), 5).collect();
+        let replicas: Vec<_> = ring.replicas(key.to_le_bytes(), 5).collect();
         assert_eq!(replicas.len(), 3);
-        assert_eq!(replicas.first().copied(), ring.owner(&key.to_le_bytes()));
+        assert_eq!(replicas.first().copied(), ring.owner(key.to_le_bytes()));
         assert!(replicas[0] != replicas[1] && replicas[1] != replicas[2] && replicas[0] != replicas[2]);
     }
 }

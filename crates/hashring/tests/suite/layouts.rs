@@ -30,7 +30,7 @@ fn plans_and_replicas_agree_with_lookups() {
         let replica_moves = ring.diff_replicas(plan.after(), &two).unwrap();
         for key in (0..300_u32).map(u32::to_le_bytes) {
             let token = ring.token(key);
-            let owners = (ring.owner(key), plan.after().owner(&key));
+            let owners = (ring.owner(key), plan.after().owner(key));
             let step = plan.moves().find(|step| step.range.contains(token));
             assert_eq!(step.map(|step| (step.from, step.to)), (owners.0 != owners.1).then_some(owners));
 

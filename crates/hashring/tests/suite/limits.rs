@@ -112,8 +112,8 @@ fn a_node_whose_id_changes_in_a_ring_costs_no_more_than_a_panic() {
                 .expect("within the limits");
         ring.nodes().nth(changed).expect("there are ten").0.set(id);
         for key in 0..100_u32 {
-            assert!(ring.owner(&key.to_le_bytes()).is_some());
-            assert_eq!(ring.replicas(&key.to_le_bytes(), 20).count(), 10);
+            assert!(ring.owner(key.to_le_bytes()).is_some());
+            assert_eq!(ring.replicas(key.to_le_bytes(), 20).count(), 10);
         }
         assert_eq!(ring.points().count(), 1_600);
         for id in 0..10 {
@@ -149,7 +149,7 @@ fn weight_0_is_a_member_that_owns_nothing() {
     assert!(ring.contains(&"a"));
     assert_eq!(ring.ownership(&"a"), Some(Fraction::ZERO));
     assert_eq!(ring.ranges_of(&"a").count(), 0);
-    assert!((0..1_000_u32).all(|key| ring.owner(&key.to_le_bytes()) == Some(&"b")));
+    assert!((0..1_000_u32).all(|key| ring.owner(key.to_le_bytes()) == Some(&"b")));
     assert_eq!(ring.replicas(b"key", 2).count(), 1);
     ring.set_weight(&"a", 160).expect("a known node");
     assert_eq!(ring, HashRing::from_nodes(["a", "b"]).expect("within the limits"));
@@ -221,8 +221,8 @@ fn more_than_65_535_nodes_are_placed_in_bulk_and_one_by_one() {
     let bulk = HashRing::builder().nodes(nodes(65_545)).build().expect("within the limits");
     assert!(ring.points().eq(bulk.points()));
     for key in (0..20_000_u32).map(u32::to_le_bytes) {
-        assert_eq!(ring.owner(&key), bulk.owner(&key));
-        assert!(ring.replicas(&key, 3).eq(bulk.replicas(&key, 3)));
+        assert_eq!(ring.owner(key), bulk.owner(key));
+        assert!(ring.replicas(key, 3).eq(bulk.replicas(key, 3)));
     }
     for point in ring.points() {
         assert_eq!(ring.owner_at(point.token), Some(point.node));
@@ -296,12 +296,12 @@ fn a_node_of_weight_1_among_heavy_ones_is_found() {
     let nodes = heavy.chain([NodeSpec::new(9).weight(1).zone("far")]);
     let ring = HashRing::builder().nodes(nodes).build().expect("within the limits");
     for key in 0..20_u32 {
-        let replicas: Vec<_> = ring.replicas(&key.to_le_bytes(), 4).collect();
+        let replicas: Vec<_> = ring.replicas(key.to_le_bytes(), 4).collect();
         assert!(replicas.contains(&&9));
         let spread: Vec<_> =
-            ring.replica_set(&key.to_le_bytes(), &Placement::spread(2)).expect("two zones").collect();
+            ring.replica_set(key.to_le_bytes(), &Placement::spread(2)).expect("two zones").collect();
         assert!(spread.contains(&&9));
-        assert!(ring.replicas_back(&key.to_le_bytes(), 4).any(|node| *node == 9));
+        assert!(ring.replicas_back(key.to_le_bytes(), 4).any(|node| *node == 9));
     }
 }
 
@@ -384,7 +384,7 @@ fn ids_crafted_to_have_all_points_at_one_position_cost_what_others_do() {
 fn keys_of_any_length_have_owners() {
     let ring = HashRing::from_nodes(["a", "b", "c"]).expect("within the limits");
     for length in [0, 1, 3, 4, 8, 9, 16, 17, 128, 129, 240, 241, 1_024, 1 << 20] {
-        assert!(ring.owner(&vec![7; length]).is_some());
+        assert!(ring.owner(vec![7; length]).is_some());
     }
 }
 

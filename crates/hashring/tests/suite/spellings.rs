@@ -23,6 +23,7 @@ fn released_programs_infer_their_types() -> Result<(), Box<dyn Error>> {
     let owner = ring.owner(b"key");
     assert_eq!(ring.owner(&text), owner);
     assert_eq!(ring.owner(&list), owner);
+    assert_eq!(ring.owner(list), owner);
     assert_eq!(ring.owner(&Bytes::from("key")), owner);
 
     assert!(ring.remove(&text).is_none());

@@ -58,10 +58,10 @@ proptest! {
         let loads = RefCell::new(BTreeMap::<Node, u64>::new());
         let load = |node: &Node| loads.borrow().get(node).copied().unwrap_or(0);
         for (total, key) in (0_u64..).zip(keys()) {
-            let owner = ring.owner_bounded(&key, load, LoadFactor::percent_over(percent)).copied();
+            let owner = ring.owner_bounded(key, load, LoadFactor::percent_over(percent)).copied();
             let room = |node: &Node| load(node) < capacity(&naive, *node, total + 1, percent);
-            prop_assert_eq!(owner, naive.distinct(ring.token(&key)).into_iter().find(room));
-            let of_total = ring.owner_bounded_of(&key, load, total, LoadFactor::permille_over(u32::from(percent) * 10));
+            prop_assert_eq!(owner, naive.distinct(ring.token(key)).into_iter().find(room));
+            let of_total = ring.owner_bounded_of(key, load, total, LoadFactor::permille_over(u32::from(percent) * 10));
             prop_assert_eq!(of_total.copied(), owner);
             let Some(owner) = owner else {
                 prop_assert_eq!(naive.point_count(), 0);
@@ -107,7 +107,7 @@ proptest! {
             }
         }
         for key in keys().take(20) {
-            prop_assert_eq!(table.owner(&key), table.owner_at(ring.token(&key)));
+            prop_assert_eq!(table.owner(key), table.owner_at(ring.token(key)));
         }
     }
 
@@ -134,12 +134,12 @@ fn sixteen_replicas_and_more_are_kept_apart() {
     for count in [15, 16, 17, 29, 30, 31, 99, 100, 1_000] {
         for key in keys().take(if cfg!(miri) { 3 } else { 30 }) {
             let placement = Placement::spread(count);
-            let set: Vec<_> = ring.replica_set(&key, &placement).expect("no zones are required").collect();
+            let set: Vec<_> = ring.replica_set(key, &placement).expect("no zones are required").collect();
             let distinct: std::collections::BTreeSet<_> = set.iter().collect();
             assert_eq!(distinct.len(), count.min(100));
             let zones: std::collections::BTreeSet<_> = set.iter().take(30).map(|node| *node % 30).collect();
             assert_eq!(zones.len(), count.min(30));
-            assert_eq!(ring.replicas(&key, count).count(), count.min(100));
+            assert_eq!(ring.replicas(key, count).count(), count.min(100));
         }
     }
 }

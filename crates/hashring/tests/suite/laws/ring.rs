@@ -80,8 +80,8 @@ proptest! {
         let mut after = ring.clone();
         after.insert(NodeSpec::new(newcomer).weight(weight)).expect("within the limits");
         for key in keys() {
-            let owner = after.owner(&key);
-            prop_assert!(owner == ring.owner(&key) || owner == Some(&newcomer));
+            let owner = after.owner(key);
+            prop_assert!(owner == ring.owner(key) || owner == Some(&newcomer));
         }
     }
 
@@ -93,8 +93,8 @@ proptest! {
         after.remove(&leaver);
         prop_assert!(!after.contains(&leaver));
         for key in keys() {
-            let before = ring.owner(&key);
-            prop_assert!(after.owner(&key) == before || before == Some(&leaver));
+            let before = ring.owner(key);
+            prop_assert!(after.owner(key) == before || before == Some(&leaver));
         }
     }
 
@@ -104,7 +104,7 @@ proptest! {
         let mut after = ring.clone();
         after.set_weight(node, weight).expect("a known node");
         for key in keys() {
-            let (before, owner) = (ring.owner(&key), after.owner(&key));
+            let (before, owner) = (ring.owner(key), after.owner(key));
             prop_assert!(owner == before || owner == Some(node) || before == Some(node));
         }
         let count = points(&after).iter().filter(|(_, owner)| owner == node).count();
@@ -128,21 +128,21 @@ proptest! {
     fn replicas_are_the_distinct_nodes_of_a_lap(ring in rings(), count in 0_usize..40) {
         let naive = Naive::new(&ring);
         for key in keys().take(20) {
-            let token = ring.token(&key);
+            let token = ring.token(key);
             let expected: Vec<Node> = naive.distinct(token).into_iter().take(count).collect();
-            prop_assert_eq!(ring.replicas(&key, count).len(), expected.len());
-            prop_assert_eq!(nodes(ring.replicas(&key, count)), expected);
+            prop_assert_eq!(ring.replicas(key, count).len(), expected.len());
+            prop_assert_eq!(nodes(ring.replicas(key, count)), expected);
             let expected: Vec<Node> = naive.distinct_back(token).into_iter().take(count).collect();
-            prop_assert_eq!(nodes(ring.replicas_back(&key, count)), expected);
+            prop_assert_eq!(nodes(ring.replicas_back(key, count)), expected);
         }
     }
 
     #[test]
     fn replicas_are_stable_in_their_prefix_and_begin_with_the_owner(ring in rings(), count in 1_usize..20) {
         for key in keys().take(20) {
-            let (fewer, more) = (nodes(ring.replicas(&key, count)), nodes(ring.replicas(&key, count + 1)));
+            let (fewer, more) = (nodes(ring.replicas(key, count)), nodes(ring.replicas(key, count + 1)));
             prop_assert_eq!(&more[..fewer.len()], &fewer[..]);
-            prop_assert_eq!(fewer.first(), ring.owner(&key));
+            prop_assert_eq!(fewer.first(), ring.owner(key));
         }
     }
 
