@@ -61,7 +61,23 @@ impl Splitting for Leaders {
             | Operation::Settle { key, .. } => of(key),
             // The check for readiness reads no key, so a split does not affect it.
             Operation::Scan { prefix, .. } if prefix == crate::client::caller::NO_KIND => Addressee::Number,
-            _ => Addressee::AllKeys,
+            Operation::Deliver { .. }
+            | Operation::MergeRegister { .. }
+            | Operation::Scan { .. }
+            | Operation::Changes { .. }
+            | Operation::Backup(..)
+            | Operation::Retry { key: None, .. }
+            | Operation::Page { table: Table::Index { .. }, .. }
+            | Operation::Events { .. }
+            | Operation::RemoveConsumer { .. }
+            | Operation::Catalog
+            | Operation::SkipEvent { .. }
+            | Operation::HasMessages { .. }
+            | Operation::HasMessage { place: MessagePlace::Outbox, .. }
+            | Operation::Flush(_)
+            | Operation::Import(_)
+            | Operation::ReadFeed { .. }
+            | Operation::ScanFeed { .. } => Addressee::AllKeys,
         }
     }
 }

@@ -135,28 +135,10 @@ impl Locks {
 
     /// The prepared turns that a read would miss. Their callers may have a reply already.
     pub(crate) fn read_by(&self, operation: &Operation) -> Vec<(Key, u64)> {
-        let is_read = |key: &Key, record: &TurnRecord| match operation {
-            Operation::Events { stream, waits: false, .. } => {
-                record.events.iter().any(|event| event.stream == *stream)
-            }
-            Operation::HasMessage { to, .. } => record.messages.iter().any(|message| message.to == *to),
-            Operation::Flush(flush) => {
-                record.messages.iter().any(|sent| flush.awaits(&sent.to, &sent.message))
-            }
-            _ if !record.changes_rows() => false,
-            Operation::ReadFeed { feed, read: FeedRead::Events { waits: false, .. } } => {
-                Subject::of(feed).is_some_and(|subject| subject.kind == key.kind())
-            }
-            Operation::Scan { prefix, .. } => key.as_str().starts_with(prefix),
-            Operation::Page { table: Table::Collection { key: read, .. }, .. }
-            | Operation::Follow { key: read, .. } => key == read,
-            Operation::Page { table: Table::Index { kind, .. }, .. } => key.kind() == kind,
-            _ => false,
-        };
         let read = self
             .by_key
             .iter()
-            .filter(|(key, lock)| lock.stage != Stage::Ran && is_read(key, &lock.turn.record));
+            .filter(|(key, lock)| lock.stage != Stage::Ran && reads(operation, key, &lock.turn.record));
         read.map(|(key, lock)| (key.clone(), lock.turn.attempt.id)).collect()
     }
 
@@ -172,6 +154,52 @@ impl Locks {
                 is_orphaned: lock.stage == Stage::Orphaned,
             }
         })
+    }
+}
+
+/// Whether an operation must wait for the prepared turn of a key, because it reads what that turn writes.
+fn reads(operation: &Operation, key: &Key, record: &TurnRecord) -> bool {
+    match operation {
+        Operation::Events { stream, waits: false, .. } => {
+            record.events.iter().any(|event| event.stream == *stream)
+        }
+        Operation::HasMessage { to, .. } => record.messages.iter().any(|message| message.to == *to),
+        Operation::Flush(flush) => record.messages.iter().any(|sent| flush.awaits(&sent.to, &sent.message)),
+        Operation::ReadFeed { feed, read: FeedRead::Events { waits: false, .. } } => {
+            record.changes_rows() && Subject::of(feed).is_some_and(|subject| subject.kind == key.kind())
+        }
+        Operation::Scan { prefix, .. } => record.changes_rows() && key.as_str().starts_with(prefix),
+        Operation::Page { table: Table::Collection { key: read, .. }, .. }
+        | Operation::Follow { key: read, .. } => record.changes_rows() && key == read,
+        Operation::Page { table: Table::Index { kind, .. }, .. } => {
+            record.changes_rows() && key.kind() == kind
+        }
+        // A call waits in the key's mailbox instead. The others read no row of a turn, or may show it later.
+        Operation::Call(_)
+        | Operation::Transact { .. }
+        | Operation::Changes { .. }
+        | Operation::Events { waits: true, .. }
+        | Operation::ReadFeed { .. }
+        | Operation::Deliver { .. }
+        | Operation::Inspect(_)
+        | Operation::Backup(..)
+        | Operation::Inbox(_)
+        | Operation::Retry { .. }
+        | Operation::EndTurn(_)
+        | Operation::RemoveConsumer { .. }
+        | Operation::Catalog
+        | Operation::Prepare { .. }
+        | Operation::Finish { .. }
+        | Operation::Resolve(_)
+        | Operation::Settle { .. }
+        | Operation::SkipEvent { .. }
+        | Operation::HasMessages { .. }
+        | Operation::FinishAll(_)
+        | Operation::MergeRegister { .. }
+        | Operation::HasReceipt { .. }
+        | Operation::DescribeImport { .. }
+        | Operation::Import(_)
+        | Operation::ScanFeed { .. } => false,
     }
 }
 
