@@ -1,7 +1,5 @@
 //! The turn of a call that another key has sent as a message. It takes effect as in a transaction, but locks nothing.
 
-use std::future::poll_fn;
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +7,7 @@ use genserver::signature::SignReply;
 use genserver::trace;
 use shards::Broken;
 
+use super::commit::Cause;
 use super::key::Active;
 use super::part::ready_reply;
 use crate::error::Error;
@@ -54,7 +53,7 @@ impl Active {
             Err(error) => return self.answer_ask(item, ask, Err(error)).await,
         };
         let changes = self.run_handler(false, TURN_TIMEOUT).await;
-        let mut earlier = poll_fn(|context| Poll::Ready(self.poll_deferred(context))).await;
+        let mut earlier = self.ready_answers().await;
         let reply = ready_reply(Some(reply), &signatures.reply).await;
         let reply = reply.and_then(|(reply, signature)| match reply.len() {
             0..=REPLY_BYTES_MAX => Ok(signed::frame(reply, &signature)),
@@ -63,7 +62,7 @@ impl Active {
         let error = match (changes, reply) {
             (changes, Ok(reply)) if ask.refusals.include(&reply) => {
                 match changes {
-                    Ok(changes) if self.has_no_effect(&changes) => {
+                    Ok(changes) if changes.has_no_effect() => {
                         self.continue_after(changes.state, None);
                         self.answer(earlier).await?;
                         self.undo_skipped_fields();
@@ -75,7 +74,7 @@ impl Active {
             (Ok(mut changes), Ok(reply)) => {
                 changes.unlimited.insert(changes.messages.len());
                 changes.messages.push(ask.answer(Ok(reply)));
-                match self.commit(changes, &mut earlier, false, Some(item)).await? {
+                match self.commit(changes, Cause::Due(item), &mut earlier).await? {
                     Ok(()) => return Ok(()),
                     Err(failure) => failure.error(),
                 }

@@ -82,7 +82,7 @@ impl Active {
             return Box::pin(self.run_shared(item)).await;
         }
         match self.stage_item(item) {
-            Ok(()) => self.turn(Cause::Due(item)).await.map(drop),
+            Ok(()) => self.turn(Cause::Due(item), None).await.map(drop),
             Err(error) => self.fail(item, Failure::Turn(error)).await,
         }
     }
