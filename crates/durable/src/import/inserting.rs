@@ -9,7 +9,7 @@ use shards::encode;
 use super::reading::Imported;
 use super::{ImportRow, Shard, Stop};
 use crate::format::rows::transactions::{StateFate, TurnRecord};
-use crate::format::rows::turns::{self, Receipt};
+use crate::format::rows::turns::{self, Lifetime, Receipt};
 use crate::format::rows::{self, Expiring};
 use crate::leader::{Cached, State};
 use crate::schedule;
@@ -74,8 +74,7 @@ impl Shard<'_> {
             } else if exists {
                 Inserted::Exists
             } else {
-                let planned = record.turn.plan_admitted(leader, state, (key, &replaced));
-                planned.apply(leader, state, (&mut writes, &mut releases));
+                record.turn.apply_admitted(leader, state, (key, &replaced), (&mut writes, &mut releases));
                 Inserted::Now
             });
         }
@@ -87,12 +86,8 @@ impl Shard<'_> {
 
     fn record(&self, New { key, row, state }: &New<'_>, now_ms: u64) -> Record {
         let (state_row, mut turn) = (turns::state(key.as_str()), TurnRecord::default());
-        let life_ms = self.kind.options().delete_after.map(schedule::milliseconds);
-        let expires_ms = life_ms.map(|life_ms| now_ms.saturating_add(life_ms / 8));
-        if let Some((used_ms, life_ms)) = expires_ms.zip(life_ms) {
-            turn.writes.push((rows::expiry(used_ms.saturating_add(life_ms), &state_row), Some(Bytes::new())));
-        }
-        turn.writes.push((state_row.clone(), Some(encode(&Expiring { expires_ms, value: &state.state }))));
+        let lifetime = self.kind.options().delete_after.map(|idle| Lifetime::starting_at(now_ms, idle));
+        turns::write_state(&mut turn.writes, (state_row.clone(), &state.state), lifetime, None);
         turn.fate =
             StateFate::Written { is_new: true, version: self.kind.version(), indexed: state.indexed.clone() };
         // The command line of 0.1.6 gives an insertion no id.

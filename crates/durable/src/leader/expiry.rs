@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use keyed::Key;
 use netkernel::host::{self, Limit};
 use shards::rows::{Page, Span};
 use shards::{Broken, Unread};
@@ -10,16 +11,16 @@ use tokio::time::Instant;
 
 use super::clean_up::{self, Chore};
 use super::{Cached, Leader, State, mailbox};
-use crate::changes::turn::Outcome;
-use crate::changes::{self, epochs};
+use crate::changes::epochs;
 use crate::collections::garbage;
 use crate::format::rows::collections::{elements, parse_lease};
 use crate::format::rows::reminders::scheduled;
+use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::turns::parse_state;
 use crate::format::rows::{self, Expiring, Row, Write};
 use crate::reminders::failing;
-use crate::streams::leader as streams;
-use crate::{indexes, schedule};
+use crate::schedule;
+use crate::turns::record::Replaced;
 
 /// The first row that was added to the index since the scan last looked.
 ///
@@ -102,37 +103,35 @@ enum Fate {
     Unindexed,
     /// It is checked again at this shard time.
     Kept(u64),
-    /// With the writes that remove its key's index entries and collections, or the rows that it leases.
+    /// With the writes that remove it, and the rows that it leases.
     Expired(Vec<Write>),
+    /// It is the state of a key, which this record deletes as a turn would.
+    Idle(Key, Box<TurnRecord>, Replaced),
 }
 
 async fn expire_row(leader: &Leader, index: Bytes) -> Result<(), Broken> {
     let (_, row) = leader.term.health.parsed(rows::parse_index(&index))?;
     let (mut state, fate) = leader.lock_with(|state, cached| judge(leader, state, cached, &row)).await?;
     let mut writes = vec![(index, None)];
+    let mut releases = Vec::new();
     match fate {
         Fate::Unindexed => {}
         Fate::Kept(again_ms) => writes.push((rows::expiry(again_ms, &row), Some(Bytes::new()))),
         Fate::Expired(removals) => {
             host::reached("a row expires");
-            if let Some(key) = parse_state(&row) {
-                state.gate.counters.keys = state.gate.counters.keys.saturating_sub(1);
-                state.unreadable.forget(&key);
-                state.followers.wake(&key);
-                let mut planned = streams::Planned::default();
-                changes::turn::plan(leader, &state, &key, Outcome::Deleted, &mut planned);
-                writes.extend(streams::apply(leader, &mut state, &key, planned));
-            }
-            writes.push((row, None));
             writes.extend(removals);
         }
+        Fate::Idle(key, record, replaced) => {
+            host::reached("a row expires");
+            record.apply_admitted(leader, &mut state, (&key, &replaced), (&mut writes, &mut releases));
+        }
     }
-    leader.submit(&mut state, writes, []);
+    leader.submit(&mut state, writes, releases);
     Ok(())
 }
 
 /// A row is indexed once, and not each time that it is renewed. So the index may be early, and is then moved.
-fn judge(leader: &Leader, state: &State, cached: &Cached<'_>, row: &[u8]) -> Result<Fate, Unread> {
+fn judge(leader: &Leader, state: &State, cached: &Cached<'_>, row: &Bytes) -> Result<Fate, Unread> {
     let Some(Expiring { expires_ms: Some(expires_ms), value: () }) = cached.get(row)? else {
         return Ok(Fate::Unindexed);
     };
@@ -157,10 +156,12 @@ fn judge(leader: &Leader, state: &State, cached: &Cached<'_>, row: &[u8]) -> Res
             expires_ms.max(now_ms + (now_ms.saturating_sub(expires_ms) / 2).min(RECHECK_MS_MAX) + 1);
         return Ok(Fate::Kept(again_ms));
     }
-    let mut removals = Vec::new();
-    if let Some(key) = &key {
-        indexes::Entries::read(cached, key)?.remove(key, &mut removals);
-        removals.extend(garbage::may_have_rows(cached, key)?.then(|| garbage::of_key(state, key)));
+    let mut removals = vec![(row.clone(), None)];
+    if let Some(key) = key {
+        removals.extend(garbage::may_have_rows(cached, &key)?.then(|| garbage::of_key(state, &key)));
+        let record = TurnRecord { writes: removals, fate: StateFate::Deleted, ..TurnRecord::default() };
+        let replaced = record.read_replaced(state, cached, &key)?;
+        return Ok(Fate::Idle(key, Box::new(record), replaced));
     }
     if let Some((key, staging)) = &lease {
         let marker = elements(key, *staging);

@@ -262,8 +262,7 @@ pub(super) fn free(
     let Some(Lock { turn, stage, outcome, .. }) = state.locks.take(key, attempt) else { return };
     writes.extend((stage != Stage::Ran).then(|| (prepared(key), None)));
     if commits {
-        let planned = turn.record.plan_admitted(leader, state, (key, replaced));
-        planned.apply(leader, state, (writes, releases));
+        turn.record.apply_admitted(leader, state, (key, replaced), (writes, releases));
     }
     let _unless_its_task_has_ended = outcome.map(|outcome| outcome.send(commits));
     leader.unlocked.notify_waiters();

@@ -74,15 +74,16 @@ impl TurnRecord {
         planned.emitted.check(leader, state).map(|()| planned).map_err(Failure::Turn)
     }
 
-    /// For a turn whose limits were checked when it ran. It must commit now.
-    pub(crate) fn plan_admitted<'a>(
+    /// Plans and [applies](Planned::apply) a record that must commit: no handler has made it, or its limits were checked when it ran.
+    pub(crate) fn apply_admitted(
         self,
         leader: &Leader,
-        state: &State,
-        (key, replaced): (&'a Key, &Replaced),
-    ) -> Planned<'a> {
+        state: &mut State,
+        (key, replaced): (&Key, &Replaced),
+        (writes, releases): (&mut Vec<Write>, &mut Vec<Release>),
+    ) {
         let outgoing = outbox::number(leader, state, &self.messages);
-        self.plan_with(leader, state, (key, replaced), outgoing)
+        self.plan_with(leader, state, (key, replaced), outgoing).apply(leader, state, (writes, releases));
     }
 
     fn plan_with<'a>(

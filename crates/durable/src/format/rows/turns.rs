@@ -7,14 +7,18 @@
 //! | `S` key | the expiring [`Tagged`](genserver::Tagged) state of a server |
 //! | `Z` hash of a key, scope | an expiring number, which a deleted key has left. From version 6 on |
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use genserver::signature::Signature;
 use keyed::Key;
 use serde::{Deserialize, Deserializer, Serialize};
-use shards::KeyHash;
+use shards::{KeyHash, encode};
 
+use super::{Expiring, Write, expiry};
 use crate::error::Error;
 use crate::format::rows::{Row, of_key};
+use crate::schedule;
 
 /// The proof that a call has taken effect.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -78,6 +82,47 @@ pub(crate) fn state(key: &str) -> Bytes {
 /// The key of an `S` row.
 pub(crate) fn parse_state(row: &[u8]) -> Option<Key> {
     str::from_utf8(row.strip_prefix(Row::State.prefix())?).ok()?.parse().ok()
+}
+
+/// When the state of a kind with `delete_after` expires.
+#[derive(Clone, Copy)]
+pub(crate) struct Lifetime {
+    /// The shard time until which the key counts as used. Its row has it.
+    pub(crate) used_until_ms: u64,
+    /// How long the key stays after that.
+    idle_ms: u64,
+}
+
+impl Lifetime {
+    /// The key counts as used for an eighth of its life ahead, so that most reads write nothing.
+    pub(crate) fn starting_at(now_ms: u64, idle: Duration) -> Self {
+        let idle_ms = schedule::milliseconds(idle);
+        Self { used_until_ms: now_ms.saturating_add(idle_ms / 8), idle_ms }
+    }
+
+    /// Keeps the time that the row has, unless that has passed.
+    pub(crate) fn continued(stored_ms: Option<u64>, now_ms: u64, idle: Duration) -> Self {
+        let renewed = Self::starting_at(now_ms, idle);
+        stored_ms
+            .filter(|stored_ms| *stored_ms >= now_ms)
+            .map_or(renewed, |used_until_ms| Self { used_until_ms, ..renewed })
+    }
+}
+
+/// Adds the writes that store a state in its row, and returns the row's value. `stored_ms` is the time in the row that it replaces.
+pub(crate) fn write_state<T: Serialize>(
+    writes: &mut Vec<Write>,
+    (row, state): (Bytes, T),
+    lifetime: Option<Lifetime>,
+    stored_ms: Option<u64>,
+) -> Expiring<T> {
+    // A row is indexed once, and not each time that it is renewed.
+    if let (Some(Lifetime { used_until_ms, idle_ms }), None) = (lifetime, stored_ms) {
+        writes.push((expiry(used_until_ms.saturating_add(idle_ms), &row), Some(Bytes::new())));
+    }
+    let value = Expiring { expires_ms: lifetime.map(|lifetime| lifetime.used_until_ms), value: state };
+    writes.push((row, Some(encode(&value))));
+    value
 }
 
 pub(crate) fn slot_receipt(slot: (u64, u64)) -> Bytes {
