@@ -26,6 +26,7 @@
 //! - Inside there are three layers, and each uses only those before it. `format` has the rows, the messages and the encoding of
 //!   values. `client` sends requests. `leader` serves one shard, with the features `turns`, `reminders`, `messages`, `registers`,
 //!   `collections`, `indexes`, `streams`, `changes` and `transactions`. The crate [`shards`] replicates the rows.
+
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // The fuzz targets share `decoders`, and know this crate by its name.
@@ -53,6 +54,7 @@ pub mod import;
 mod indexes;
 mod kind;
 mod leader;
+mod link;
 mod log_limit;
 mod member;
 mod messages;

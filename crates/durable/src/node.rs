@@ -15,11 +15,11 @@ use crate::client::Client;
 use crate::effects::Publication;
 use crate::error::{Error, SpawnError};
 use crate::format::encoding;
-use crate::format::registers::{KIND_PREFIX, Register};
+use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::changes::Subject;
 use crate::format::rows::collections::Header;
 use crate::format::value_type::ValueType;
-use crate::kind::{AnyKind, Kind};
+use crate::kind::AnyKind;
 use crate::log_limit::LogLimit;
 use crate::status::{Collection, Counts, StoredState};
 use crate::streams::Declared;
@@ -51,7 +51,7 @@ type Kinds = BTreeMap<String, Arc<dyn AnyKind>>;
 type Streams = BTreeMap<String, Arc<Declared>>;
 
 impl Node {
-    pub(crate) fn new(client: Arc<Client>, groups: Groups) -> Self {
+    pub(crate) fn new(client: Arc<Client>, groups: Groups, registers: Arc<dyn AnyKind>) -> Self {
         Self {
             system: client.system.clone(),
             tasks: client.system.tasks("the durable store"),
@@ -64,7 +64,7 @@ impl Node {
             kinds: watch::Sender::new(Kinds::new()),
             stand_ins: std::sync::Mutex::default(),
             streams: watch::Sender::new(Streams::new()),
-            registers: Arc::new(Kind::new(|_| Register::default())),
+            registers,
             register_types: std::sync::Mutex::default(),
             groups,
             publications: OnceLock::new(),

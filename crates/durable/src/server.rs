@@ -15,11 +15,12 @@ use genserver::{
 use values::cbor::Form;
 use values::signature::Structure;
 
-use crate::collections::{Handle, Source, in_state};
+use crate::collections::{Handle, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
 use crate::format::encoding;
 use crate::format::signed::is_signed;
+use crate::link::Link;
 use crate::state::State;
 
 /// The resource that [`Kind::check_json_casts`](crate::Kind::check_json_casts) sets.
@@ -186,13 +187,13 @@ impl dyn Server + '_ {
     pub(crate) fn encode(
         &mut self,
         system: &System,
-        source: &Arc<Source>,
+        link: &Arc<Link>,
         form: Option<Form>,
     ) -> Result<(Tagged, Vec<Handle>), Error> {
         let state = self.state();
         let (tag, version) = state.wire_name();
         let encode = || state.to_cbor(form.unwrap_or_default());
-        let (encoded, handles) = contain(|| in_state(Some(source), form.is_some(), encode))?;
+        let (encoded, handles) = contain(|| in_state(Some(link), form.is_some(), encode))?;
         let named = encoded.map_err(Error::rolled_back)?;
         if form.is_some() {
             return Ok((encoding::named(tag, version, named.into()), handles));
@@ -207,9 +208,9 @@ impl dyn Server + '_ {
     }
 
     /// The state with a mark on each kind of id, time or decimal in an untagged enum.
-    pub(crate) fn encode_marked(&mut self, source: &Arc<Source>, form: Form) -> Option<Vec<u8>> {
+    pub(crate) fn encode_marked(&mut self, link: &Arc<Link>, form: Form) -> Option<Vec<u8>> {
         let state = self.state();
-        contain(|| in_state(Some(source), true, || state.to_marked_cbor(form)).0).ok()?.ok()
+        contain(|| in_state(Some(link), true, || state.to_marked_cbor(form)).0).ok()?.ok()
     }
 
     /// Fails if this encoding of the state would be read with another variant.
@@ -227,9 +228,9 @@ impl dyn Server + '_ {
     }
 
     /// The size of the state without field names, if it has such a form.
-    pub(crate) fn compact_bytes(&mut self, source: &Arc<Source>) -> Result<Option<usize>, Error> {
+    pub(crate) fn compact_bytes(&mut self, link: &Arc<Link>) -> Result<Option<usize>, Error> {
         let state = self.state();
-        contain(|| in_state(Some(source), false, || state.compact_bytes()).0)
+        contain(|| in_state(Some(link), false, || state.compact_bytes()).0)
     }
 }
 

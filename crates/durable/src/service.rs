@@ -18,6 +18,7 @@ use crate::error::SpawnError;
 use crate::kind::Kind;
 use crate::leader::Leaders;
 use crate::node::Node;
+use crate::registers;
 use crate::status::Status;
 use crate::store::Store;
 
@@ -66,7 +67,7 @@ impl Service {
         let net = Arc::clone(client.system.net().expect("the client has checked it"));
         let host = Arc::new(Host::new(net, Arc::clone(&client.router), topology, data_dir.as_deref()));
         client.host.get_or_init(|| Arc::downgrade(&host));
-        let node = Arc::new(Node::new(client, groups));
+        let node = Arc::new(Node::new(client, groups, registers::kind()));
         let weak = Arc::downgrade(&node);
         let resources = move |kind: &str| Some(weak.upgrade()?.kind(kind).ok()?.options().resources.clone());
         node.client.resources.get_or_init(|| Box::new(resources));

@@ -2,15 +2,12 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use keyed::Key;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use shards::Unread;
 use shards::rows::Span;
 use values::cbor::Ignored;
 use values::keys::Class;
@@ -23,10 +20,9 @@ use crate::error::Error;
 use crate::format::encoding::{self, ordered};
 use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Page};
-use crate::leader::{Cached, Leader};
+use crate::link::Link;
 use crate::sync::locked;
 use crate::turns::budget;
-use crate::turns::running::Activity;
 
 /// A collection of any type. The server's task holds a clone, to take the changes when a turn ends.
 #[derive(Clone)]
@@ -61,19 +57,9 @@ pub(super) type CheckKey = fn(&[u8]) -> Result<(), String>;
 pub(super) enum Owner {
     /// It is new, and lives in memory.
     Nobody,
-    Server(Arc<Source>),
+    Server(Arc<Link>),
     /// A turn has taken it out of its state, or its server has left memory.
     Gone,
-}
-
-/// The server of a key, for as long as it is loaded.
-pub(crate) struct Source {
-    pub(crate) key: Key,
-    /// A collection that a program leaks must not keep the files open.
-    pub(crate) leader: Weak<Leader>,
-    pub(crate) activity: Arc<Activity>,
-    /// The shard's next number.
-    pub(crate) numbers: Arc<AtomicU64>,
 }
 
 impl Handle {
@@ -163,16 +149,16 @@ impl Handle {
                     next = Some(span.end());
                 }
             }
-            (core.error.clone(), core.stored.zip(core.source()).filter(|_| changes.len() < keys))
+            (core.error.clone(), core.stored.zip(core.link()).filter(|_| changes.len() < keys))
         };
         if let Some(reason) = error {
             return self.fail(Error::rolled_back(reason)).await;
         }
         let mut rows = BTreeMap::new();
-        if let Some((header, source)) = stored {
+        if let Some((header, link)) = stored {
             let mut within = span.clone();
             header.clamp(&mut within);
-            let Some(page) = source.read(header, &within, limit, keys).await else {
+            let Some(page) = link.read_collection(header, &within, limit, keys).await else {
                 return self.fail(Error::unavailable("the shard's leader has stopped")).await;
             };
             if let Some(cut) = &page.next {
@@ -242,18 +228,18 @@ impl Handle {
 
     /// Reports stored keys that do not fit their type, and ends the turn.
     pub(super) async fn refuse_keys<R>(&self, reason: String) -> R {
-        let source = self.core().source();
-        if let Some(source) = source {
-            source.report_unreadable(reason.clone());
+        let link = self.core().link();
+        if let Some(link) = link {
+            link.report_unreadable(reason.clone());
         }
         self.fail(Error::rolled_back(reason)).await
     }
 
     /// Reports a row that is no `T`, and ends the turn.
     pub(super) async fn unreadable<T, R>(&self, reason: &str) -> R {
-        let source = self.core().source();
-        if let Some(source) = source {
-            source.report_unreadable(format!(
+        let link = self.core().link();
+        if let Some(link) = link {
+            link.report_unreadable(format!(
                 "an element of a collection is no `{}`: {reason}",
                 std::any::type_name::<T>()
             ));
@@ -269,8 +255,8 @@ impl Handle {
 
     /// Returns whether a turn is running, which will be rolled back.
     fn abort(&self, error: &Error) -> bool {
-        let source = self.core().source();
-        source.is_some_and(|source| source.activity.abort(error))
+        let link = self.core().link();
+        link.is_some_and(|link| link.activity.abort(error))
     }
 
     /// Reads the header of a collection of the same sort as `empty`. A state without the field has an empty one.
@@ -293,7 +279,7 @@ impl Handle {
             core.type_name = type_name;
             core.stored = Some(header).filter(|header| header.id() > 0);
             core.are_keys_checked = !matches!(header, Header::Map { len: 1.., .. });
-            core.owner = state.source.clone().map_or(Owner::Nobody, Owner::Server);
+            core.owner = state.link.clone().map_or(Owner::Nobody, Owner::Server);
             state.found.push(handle.clone());
             Ok(())
         })?;
@@ -303,18 +289,18 @@ impl Handle {
     /// Its header, as the state that is being encoded has it.
     fn enter(&self, state: &mut InState) -> Result<Header, String> {
         let core = &mut *self.core();
-        match (&core.error, &core.owner, &state.source) {
+        match (&core.error, &core.owner, &state.link) {
             (Some(reason), ..) => return Err(reason.clone()),
             (_, Owner::Gone, _) => return Err(GONE.to_owned()),
-            (_, Owner::Server(owner), Some(source)) if !Arc::ptr_eq(owner, source) => {
+            (_, Owner::Server(owner), Some(link)) if !Arc::ptr_eq(owner, link) => {
                 return Err("a collection cannot move to another key".to_owned());
             }
             _ => {}
         }
         let (Header::Log { id, .. } | Header::Map { id, .. }) = &mut core.header;
-        if let Some(source) = state.source.as_ref().filter(|_| *id == 0 && !core.changes.is_empty()) {
-            *id = source.numbers.fetch_add(1, Ordering::Relaxed);
-            core.owner = Owner::Server(Arc::clone(source));
+        if let Some(link) = state.link.as_ref().filter(|_| *id == 0 && !core.changes.is_empty()) {
+            *id = link.next_number();
+            core.owner = Owner::Server(Arc::clone(link));
         }
         state.found.push(self.clone());
         Ok(core.header)
@@ -337,48 +323,14 @@ impl Serialize for Handle {
 }
 
 impl Core {
-    fn source(&self) -> Option<Arc<Source>> {
-        if let Owner::Server(source) = &self.owner { Some(Arc::clone(source)) } else { None }
+    fn link(&self) -> Option<Arc<Link>> {
+        if let Owner::Server(link) = &self.owner { Some(Arc::clone(link)) } else { None }
     }
-}
-
-impl Source {
-    pub(crate) fn report_unreadable(&self, reason: String) {
-        if let Some(leader) = self.leader.upgrade() {
-            leader.state().unreadable.record(&self.key, reason);
-        }
-    }
-
-    /// `None` if the leader has ended, or its disk has failed.
-    async fn read(&self, header: Header, span: &Span, limit: usize, keys: usize) -> Option<Page> {
-        let prefix = rows::collections::elements(&self.key, header.id());
-        let span = ordered::under(&prefix, span);
-        let page = match header {
-            Header::Map { len: 0, .. } => Ok(Page::default()),
-            Header::Map { len: ..=CACHED_ENTRIES_MAX, .. } if !span.is_reverse && !span.is_empty() => {
-                self.leader.upgrade()?.read(|cached| cached_page(cached, &span, limit, keys)).await
-            }
-            Header::Map { .. } | Header::Log { .. } => {
-                let reading = self.leader.upgrade()?.state().gate.read(span, limit);
-                reading.dense_page(keys).await
-            }
-        };
-        Some(rows::without_prefix(page.ok()?, &prefix))
-    }
-}
-
-/// A small map is read through its leader's cache, which saves most changes of thread and takes no further memory.
-fn cached_page(cached: &Cached<'_>, span: &Span, limit: usize, keys: usize) -> Result<Page, Unread> {
-    if keys > 1 {
-        return cached.scan(&span.from, &span.until, limit);
-    }
-    let row = cached.bytes(&span.from)?.map(|value| (span.from.clone(), Bytes::copy_from_slice(&value)));
-    Ok(Page { rows: Vec::from_iter(row), next: None })
 }
 
 /// A state that this thread is encoding or decoding.
 struct InState {
-    source: Option<Arc<Source>>,
+    link: Option<Arc<Link>>,
     is_named: bool,
     found: Vec<Handle>,
 }
@@ -387,13 +339,13 @@ thread_local! {
     static STATE: RefCell<Option<InState>> = const { RefCell::new(None) };
 }
 
-/// Encodes or decodes a state, and returns its collections too. Without a source they are only looked at.
+/// Encodes or decodes a state, and returns its collections too. Without a link they are only looked at.
 pub(crate) fn in_state<T>(
-    source: Option<&Arc<Source>>,
+    link: Option<&Arc<Link>>,
     is_named: bool,
     body: impl FnOnce() -> T,
 ) -> (T, Vec<Handle>) {
-    let outer = Outer::enter(source, is_named);
+    let outer = Outer::enter(link, is_named);
     let result = body();
     (result, outer.leave())
 }
@@ -413,8 +365,8 @@ pub(crate) fn without_rows<T>(is_named: bool, decode: impl FnOnce() -> T) -> T {
 struct Outer(Option<InState>);
 
 impl Outer {
-    fn enter(source: Option<&Arc<Source>>, is_named: bool) -> Self {
-        Self(STATE.replace(Some(InState { source: source.cloned(), is_named, found: Vec::new() })))
+    fn enter(link: Option<&Arc<Link>>, is_named: bool) -> Self {
+        Self(STATE.replace(Some(InState { link: link.cloned(), is_named, found: Vec::new() })))
     }
 
     /// Returns the collections that were found.
@@ -437,8 +389,6 @@ pub fn is_named_form() -> bool {
 }
 
 pub(super) const PAGE_ROWS_MAX: usize = 1_024;
-/// The rows of a larger map would only evict those of other keys.
-const CACHED_ENTRIES_MAX: u64 = 512;
 const ONLY_IN_STATE: &str =
     "a `Map` or `Log` can only be in the state of a durable server, not in a reply, message or element";
 const GONE: &str = "this collection is no longer in the state of its durable server";

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use values::cbor::Form;
 use values::stored::Tree;
 
-use super::handle::{Handle, Owner, Source};
+use super::handle::{Handle, Owner};
 use crate::error::Error;
 use crate::format::encoding::ordered;
 use crate::format::rows::collections::{Header, elements, garbage};
 use crate::format::rows::{self, Write};
+use crate::link::Link;
 
 pub(crate) struct Owned {
-    pub(crate) source: Arc<Source>,
+    pub(crate) link: Arc<Link>,
     /// Those in the state after the last turn.
     handles: Vec<Handle>,
     /// The ids in the stored state, also those in fields that this build does not know.
@@ -32,12 +33,12 @@ pub(crate) struct Planned {
 
 impl Owned {
     /// `handles` are in the state as it was loaded. `stored` is the stored state, if that differs.
-    pub(crate) fn new(source: Arc<Source>, handles: Vec<Handle>, stored: Option<&Tree>) -> Self {
+    pub(crate) fn new(link: Arc<Link>, handles: Vec<Handle>, stored: Option<&Tree>) -> Self {
         let ids =
             handles.iter().filter_map(|handle| handle.core().stored).map(Header::id).chain(ids_in(stored));
         let ids = ids.collect();
-        handles.iter().for_each(|handle| handle.core().owner = Owner::Server(Arc::clone(&source)));
-        Self { source, handles, ids }
+        handles.iter().for_each(|handle| handle.core().owner = Owner::Server(Arc::clone(&link)));
+        Self { link, handles, ids }
     }
 
     /// A key is stored from its first change on, whatever its collections began with.
@@ -51,7 +52,7 @@ impl Owned {
 
     /// `full` is the new state with its unknown fields, if it has any.
     pub(crate) fn plan(&self, handles: &[Handle], full: Option<&Tree>) -> Result<Planned, Error> {
-        let (key, mut seen) = (&self.source.key, HashSet::new());
+        let (key, mut seen) = (&self.link.key, HashSet::new());
         let mut planned =
             Planned { writes: Vec::new(), adds: false, readable_bytes: 0, ids: ids_in(full).collect() };
         for handle in handles {
@@ -87,7 +88,7 @@ impl Owned {
         if handles.iter().map(Handle::address).ne(self.handles.iter().map(Handle::address)) {
             let kept: HashSet<_> = handles.iter().map(Handle::address).collect();
             self.handles.iter().filter(|old| !kept.contains(&old.address())).for_each(disown);
-            handles.iter().for_each(|handle| handle.core().owner = Owner::Server(Arc::clone(&self.source)));
+            handles.iter().for_each(|handle| handle.core().owner = Owner::Server(Arc::clone(&self.link)));
         }
         self.handles = handles;
         let Some(planned) = planned else { return };

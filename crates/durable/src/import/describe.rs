@@ -14,9 +14,7 @@ use values::stored::{self, Tree};
 
 use super::foreign::Foreign;
 use super::{CollectionTarget, Target, Written, registers};
-use crate::collections::Source;
 use crate::collections::row_type::RowType;
-use crate::effects::Effects;
 use crate::error::Error;
 use crate::format::encoding::ordered;
 use crate::format::registers::KIND_PREFIX;
@@ -24,6 +22,7 @@ use crate::format::rows::collections::Header;
 use crate::format::wire;
 use crate::kind::AnyKind;
 use crate::leader::Leader;
+use crate::link::Link;
 use crate::server::Server;
 
 pub(crate) async fn describe(
@@ -49,17 +48,10 @@ pub(super) fn idle_server(
     leader: &Arc<Leader>,
     kind: &dyn AnyKind,
     key: &Key,
-) -> Result<(Box<dyn Server>, Arc<Source>), Error> {
-    let numbers = leader.state().gate.numbers();
-    let effects = Effects::new(key.clone(), Arc::clone(&numbers), leader);
-    let source = Arc::new(Source {
-        key: key.clone(),
-        leader: Arc::downgrade(leader),
-        activity: Arc::default(),
-        numbers,
-    });
-    let (server, _) = kind.load(&leader.node.system, effects, &source, None)?;
-    Ok((server, source))
+) -> Result<(Box<dyn Server>, Arc<Link>), Error> {
+    let link = Link::new(leader, key.clone(), Arc::default());
+    let (server, _) = kind.load(&leader.node.system, &link, None)?;
+    Ok((server, link))
 }
 
 fn target(
@@ -89,8 +81,8 @@ fn target(
 
 /// In CBOR.
 pub(super) fn first_state(leader: &Arc<Leader>, kind: &dyn AnyKind, key: &Key) -> Result<Bytes, Error> {
-    let (mut server, source) = idle_server(leader, kind, key)?;
-    Ok(server.encode(&leader.node.system, &source, Some(Form::Readable))?.0.body)
+    let (mut server, link) = idle_server(leader, kind, key)?;
+    Ok(server.encode(&leader.node.system, &link, Some(Form::Readable))?.0.body)
 }
 
 /// Those of a state of the current version, in CBOR.

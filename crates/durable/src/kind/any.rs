@@ -12,7 +12,7 @@ use values::stored::{self, forms};
 
 use super::{Kind, Options};
 use crate::collections::row_type::RowType;
-use crate::collections::{Handle, Source, in_state};
+use crate::collections::{Handle, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
 use crate::first_state::{self, FirstState};
@@ -22,6 +22,7 @@ use crate::format::rows::collections::Header;
 use crate::format::rows::indexes::Fingerprint;
 use crate::format::rows::transactions::Values;
 use crate::indexes::function::Function;
+use crate::link::Link;
 use crate::server::{Server, contain};
 use crate::state::State;
 use crate::turns::stored::Unsound;
@@ -52,8 +53,8 @@ pub(crate) type TypedHeaders = Vec<(Header, &'static str)>;
 /// What a server begins with, besides its state.
 pub(crate) struct Start<'a> {
     system: &'a System,
-    effects: Effects,
-    source: &'a Arc<Source>,
+
+    link: &'a Arc<Link>,
 }
 
 pub(crate) enum Unloaded {
@@ -107,14 +108,14 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
     }
 
     fn load_stored(&self, start: Start<'_>, stored: &Tagged, reader: usize) -> Result<Loaded, Unloaded> {
-        match self.read(start.system, stored, reader, Some(start.source)) {
+        match self.read(start.system, stored, reader, Some(start.link)) {
             Ok((state, ignored)) => Ok((self.start(start, state).map_err(Unloaded::Failed)?, ignored)),
             Err(reason) => Err(Unloaded::Unreadable(reason)),
         }
     }
 
     fn load_first(&self, start: Start<'_>) -> Result<Loaded, Error> {
-        let (key, mut ignored) = (start.source.key.name(), Ignored::default());
+        let (key, mut ignored) = (start.link.key.name(), Ignored::default());
         let state = contain(|| {
             let state = (self.begin)(key);
             let again = || first_state::encoded(&(self.begin)(key));
@@ -134,28 +135,24 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 }
 
 impl<S: GenServer + Wire> Kind<S> {
-    /// Without a source, the state's collections cannot read their rows.
+    /// Without a link, the state's collections cannot read their rows.
     fn read(
         &self,
         system: &System,
         stored: &Tagged,
         reader: usize,
-        source: Option<&Arc<Source>>,
+        link: Option<&Arc<Link>>,
     ) -> Result<(S, Ignored), String> {
         let read = || self.readers[reader](system, stored);
-        match contain(|| in_state(source, encoding::is_named(stored), read).0) {
+        match contain(|| in_state(link, encoding::is_named(stored), read).0) {
             Ok(state) => state,
             Err(_) => Err("decoding it panicked".to_owned()),
         }
     }
 
-    fn start(
-        &self,
-        Start { system, effects, source }: Start<'_>,
-        state: S,
-    ) -> Result<Box<dyn Server>, Error> {
-        let (key, resources) = (&source.key, self.untyped.options.resources.clone());
-        match Stepped::new(system, state, key.clone(), effects) {
+    fn start(&self, Start { system, link }: Start<'_>, state: S) -> Result<Box<dyn Server>, Error> {
+        let (key, resources) = (&link.key, self.untyped.options.resources.clone());
+        match Stepped::new(system, state, key.clone(), Effects::new(Arc::clone(link))) {
             Ok(server) => Ok(Box::new(server.counted_as("durable", key.kind()).resources(resources))),
             Err(error) => Err(Error::invalid(error)),
         }
@@ -218,18 +215,18 @@ impl dyn AnyKind + '_ {
     pub(crate) fn load(
         &self,
         system: &System,
-        effects: Effects,
-        source: &Arc<Source>,
+
+        link: &Arc<Link>,
         stored: Option<&Tagged>,
     ) -> Result<Loaded, Error> {
-        let start = Start { system, effects, source };
+        let start = Start { system, link };
         let Some(stored) = stored else { return self.load_first(start) };
         let reader = self.untyped().reader(stored).map_err(Unloaded::Unreadable);
         reader.and_then(|reader| self.load_stored(start, stored, reader)).map_err(|unloaded| match unloaded {
             Unloaded::Failed(error) => error,
             Unloaded::Unreadable(reason) => {
                 let (tag, version) = (encoding::tag_of(stored).to_owned(), stored.version);
-                source.report_unreadable(format!(
+                link.report_unreadable(format!(
                     "the stored `{tag}` version {version} does not fit: {reason}"
                 ));
                 Error::UnreadableState { tag, version }

@@ -13,6 +13,7 @@ use crate::client::Client;
 use crate::client::caller::Caller;
 use crate::decoders::node::{self, Alone, DATA_DIR};
 use crate::node::Node;
+use crate::registers;
 use crate::sync::locked;
 
 struct Captured(Arc<Node>, Mutex<Vec<Arc<Leader>>>);
@@ -36,7 +37,7 @@ pub(crate) fn with_leader(test: impl AsyncFnOnce(&Arc<Leader>, Caller)) {
         let (client, net) = (Client::new(system.clone(), Arc::new(Alone)), Arc::new(kernel.clone()));
         let host = Host::new(net, Arc::clone(&client.router), Arc::new(Alone), Some(Path::new(DATA_DIR)));
         kernel.serve(host.dispatch());
-        let node = Node::new(Arc::clone(&client), groups::Groups::new(system));
+        let node = Node::new(Arc::clone(&client), groups::Groups::new(system), registers::kind());
         let (leaders, caller) = (Arc::new(Captured(Arc::new(node), Mutex::default())), Caller(client));
         host.open(node::settings(2), Arc::clone(&leaders) as _).await.unwrap();
         caller.ready(Duration::from_secs(10)).await.unwrap();

@@ -53,9 +53,8 @@ pub(super) async fn with_unknown_fields(
     let dropped = tree.as_ref().map_or_else(Vec::new, |tree| dropped_untyped_fields(tree, &put, &outline));
     if tree.is_none() || !dropped.is_empty() {
         let (writer, sender) = handler.ok_or(Obstacle::NeedsWriter)?;
-        let node = Effects::of(cx).leader.upgrade().map(|leader| Arc::clone(&leader.node));
-        let node = node.ok_or_else(|| Obstacle::Doubt("the leader has stepped down".to_owned()))?;
-        if let Some(merged) = merging::merge(&node, writer, &sender, register, &put).await {
+        let link = Arc::clone(&Effects::of(cx).link);
+        if let Some(merged) = merging::merge((&link, cx.system()), writer, &sender, register, &put).await {
             return Ok(with_value(put, merged.map_err(Obstacle::Doubt)?));
         }
     }
@@ -118,8 +117,8 @@ fn with_value(mut put: Put, merged: Option<Bytes>) -> Put {
 }
 
 fn declared_type(cx: &mut Cx<Register>) -> Option<ValueType> {
-    let effects = Effects::of(cx);
-    effects.register_type(effects.key.kind().strip_prefix(KIND_PREFIX)?)
+    let link = &Effects::of(cx).link;
+    link.register_type(link.key.kind().strip_prefix(KIND_PREFIX)?)
 }
 
 /// Whether the declared type has no place for a stored field in the new value, as after a change of variant. Only then has

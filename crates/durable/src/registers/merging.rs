@@ -1,12 +1,14 @@
 //! Merges the write of a handler with a register, on a node that has the handler's type.
 
 use bytes::Bytes;
+use genserver::System;
 use keyed::Key;
 use shards::encode;
 
 use crate::error::Error;
 use crate::format::registers::{Put, Register};
 use crate::format::wire::{Operation, Reply};
+use crate::link::Link;
 use crate::node::Node;
 use crate::server::contain;
 
@@ -15,17 +17,18 @@ type Merged = Result<Option<Bytes>, String>;
 
 /// `None` if neither this node nor the leader of `sender` has the type `writer`.
 pub(super) async fn merge(
-    node: &Node,
+    (link, system): (&Link, &System),
     writer: u64,
     sender: &Key,
     register: &Register,
     put: &Put,
 ) -> Option<Merged> {
-    if let Some(of) = node.writer_type(writer) {
-        return Some(of.merge(&node.system, register, put));
+    if let Some(of) = link.writer_type(writer) {
+        return Some(of.merge(system, register, put));
     }
+    let Some(client) = link.client() else { return Some(Err("the leader has stepped down".to_owned())) };
     let operation = Operation::MergeRegister { writer, register: encode(register), put: encode(put) };
-    Box::pin(node.client.ask_about(sender, &operation)).await.unwrap_or_else(|error| {
+    Box::pin(client.ask_about(sender, &operation)).await.unwrap_or_else(|error| {
         Some(Err(format!("the leader of `{sender}` could not merge its write: {error}")))
     })
 }

@@ -4,18 +4,24 @@ pub(crate) mod feed;
 mod keeping;
 pub(crate) mod merging;
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 
 use genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo, Routes};
 
 use self::keeping::Obstacle;
 use crate::effects::{DurableCx, Effects};
 use crate::format::registers::{Get, Put, Register};
+use crate::kind::{AnyKind, Kind};
 use crate::version::Version;
+
+/// The kind of all registers.
+pub(crate) fn kind() -> Arc<dyn AnyKind> {
+    Arc::new(Kind::new(|_| Register::default()))
+}
 
 impl Register {
     fn put(&mut self, Put { value, names, .. }: Put, cx: &mut Cx<Self>) -> Outcome {
-        let number = value.as_ref().map(|_| Effects::of(cx).numbers.fetch_add(1, Ordering::Relaxed));
+        let number = value.as_ref().map(|_| Effects::of(cx).link.next_number());
         *self = Self { value, names, version: number.map_or(Version::ABSENT, Version) };
         if self.value.is_some() { Outcome::Continue } else { Outcome::Stop }
     }

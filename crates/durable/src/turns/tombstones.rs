@@ -22,21 +22,13 @@ pub(crate) struct Tombstone {
 
 /// The number that an earlier life of this key has left in a scope.
 pub async fn read_tombstone<S: GenServer>(cx: &mut Cx<S>, scope: u64) -> Option<u64> {
-    let effects = Effects::of(cx);
-    let row = turns::tombstone(KeyHash::of(effects.key.as_str()), scope);
-    if let Some(leader) = effects.leader.upgrade()
-        && let Ok(stored) = leader.get::<Expiring<u64>>(&row).await
-    {
-        return stored.map(|stored| stored.value);
-    }
-    // Without its leader or its files, the turn does not commit.
-    std::future::pending().await
+    Effects::of(cx).link.read_tombstone(scope).await
 }
 
 /// Leaves a number in the write of this turn, for at least `ttl` or else for good. The store must be at version 6.
 pub fn leave_tombstone<S: GenServer>(cx: &mut Cx<S>, scope: u64, number: u64, ttl: Option<Duration>) {
     let effects = Effects::of(cx);
-    let row = turns::tombstone(KeyHash::of(effects.key.as_str()), scope);
+    let row = turns::tombstone(KeyHash::of(effects.link.key.as_str()), scope);
     effects.push(Ok(Effect::Tombstone(Tombstone { row, number, ttl })));
 }
 
