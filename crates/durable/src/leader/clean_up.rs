@@ -69,11 +69,11 @@ impl Backlogs {
     }
 
     /// For how long the oldest has been behind.
-    pub(super) fn longest(&self) -> Duration {
+    pub(crate) fn longest(&self) -> Duration {
         self.0.first().map_or(Duration::ZERO, |oldest| oldest.since.elapsed())
     }
 
-    pub(super) fn problems(&self, shard: u16) -> impl Iterator<Item = Problem> {
+    pub(crate) fn problems(&self, shard: u16) -> impl Iterator<Item = Problem> {
         let long = self.0.iter().filter(|backlog| backlog.since.elapsed() >= REPORTED_AFTER);
         long.map(move |Backlog { chore, since, .. }| Problem::CleanUpBehind {
             shard,

@@ -26,7 +26,7 @@ use crate::turns::record::Replaced;
 ///
 /// The scan does not read again what it has passed. But a turn computes its row before it commits, so the row may land behind the scan.
 #[derive(Default)]
-pub(super) struct EarliestAdded(Option<Bytes>);
+pub(crate) struct EarliestAdded(Option<Bytes>);
 
 impl EarliestAdded {
     pub(super) fn note(&mut self, writes: &[Write]) {
@@ -38,6 +38,10 @@ impl EarliestAdded {
             }
         }
     }
+
+    pub(crate) fn take(&mut self) -> Option<Bytes> {
+        self.0.take()
+    }
 }
 
 /// Runs every few seconds, until nothing has expired.
@@ -45,7 +49,7 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     let mut from = rows::expiry(0, &[]);
     loop {
         leader.room_to_clean_up().await;
-        if let Some(added) = leader.state().earliest_expiry.0.take() {
+        if let Some(added) = leader.state().earliest_expiry.take() {
             from = from.min(added);
         }
         let until = rows::expiry(leader.state().gate.time_ms(), &[]);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use shards::{Application, Broken, Leadership, Serving, ShardId, Splitting};
 use tokio::time::Instant;
 
-use super::{Leader, outlook};
+use super::{Leader, outlook, start};
 use crate::catalog;
 use crate::collections::garbage;
 use crate::node::Node;
@@ -42,7 +42,7 @@ impl Leaders {
     pub(crate) async fn due_items(&self) -> Result<Vec<DueItem>, Broken> {
         let mut items = Vec::new();
         for leader in self.all() {
-            if !leader.term.is_read_only && !leader.state().is_over {
+            if !leader.term.is_read_only && !leader.state().is_over() {
                 items.extend(overdue::sample(&leader).await?);
             }
         }
@@ -52,7 +52,7 @@ impl Leaders {
     pub(crate) async fn garbage_rows(&self) -> Result<u64, Broken> {
         let mut rows = 0;
         for leader in self.all() {
-            if !leader.state().is_over {
+            if !leader.state().is_over() {
                 rows += garbage::count(&leader).await?;
             }
         }
@@ -79,7 +79,7 @@ impl Leaders {
     pub(crate) fn report(&self, status: &mut Status) {
         for leader in self.all() {
             let state = leader.state();
-            if state.is_over {
+            if state.is_over() {
                 continue;
             }
             status.counts.active_keys += state.mailboxes.len() as u64;
@@ -114,7 +114,7 @@ impl Application for Leaders {
     }
 
     fn lead(&self, term: Leadership) -> Result<Arc<dyn Serving>, Broken> {
-        let leader = Leader::start(Arc::clone(&self.node), term)?;
+        let leader = start(Arc::clone(&self.node), term)?;
         locked(&self.shards).insert(leader.term.shard, Arc::downgrade(&leader));
         Ok(leader)
     }

@@ -128,7 +128,7 @@ pub(crate) fn admit(leader: &Arc<Leader>, job: Job) {
 }
 
 /// Their callers may not have noticed their own deadline yet.
-pub(super) fn reject_abandoned(jobs: Vec<Job>) {
+pub(crate) fn reject_abandoned(jobs: Vec<Job>) {
     for job in jobs {
         Reply::Failed(Error::timed_out_waiting()).send(job.responder);
     }
@@ -246,7 +246,7 @@ impl Mailboxes {
     }
 
     /// Takes all calls whose callers have given up.
-    pub(super) fn take_abandoned(&mut self) -> Vec<Job> {
+    pub(crate) fn take_abandoned(&mut self) -> Vec<Job> {
         let mut abandoned = Vec::new();
         for mailbox in host::values(&mut self.active) {
             for job in std::mem::take(&mut mailbox.calls) {
@@ -273,7 +273,7 @@ impl Mailboxes {
     }
 
     /// Some of the keys whose turn takes long.
-    pub(super) fn stuck(&self) -> impl Iterator<Item = Problem> {
+    pub(crate) fn stuck(&self) -> impl Iterator<Item = Problem> {
         let stuck =
             self.active.iter().filter_map(|(key, mailbox)| Some((key, mailbox.activity.stuck_for()?)));
         let stuck = stuck.collect::<BTreeMap<_, _>>().into_iter().take(REPORTED_MAX);

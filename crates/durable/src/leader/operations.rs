@@ -18,142 +18,138 @@ use crate::transactions::{home, locks};
 use crate::turns::{receipts, running};
 use crate::{import, indexes};
 
-impl Leader {
-    pub(super) fn admit(self: &Arc<Self>, operation: Operation, trailer: &[u8], responder: Responder) {
-        // Calls wait in their mailboxes. All else would pile up at the gate of a leader that has lost its quorum.
-        let prepared = match &operation {
-            Operation::Call(_) | Operation::Transact { .. } => Vec::new(),
-            _ if self.state().gate.is_full() => {
-                return Reply::retry("the shard's leader has a backlog of uncommitted writes")
-                    .send(responder);
-            }
-            Operation::Prepare { .. } | Operation::Finish { .. } | Operation::FinishAll(_) => Vec::new(),
-            other => self.state().locks.read_by(other),
-        };
-        let Some((first, _)) = prepared.first().cloned() else {
-            return self.execute(operation, trailer, responder);
-        };
-        let leader = Arc::clone(self);
-        let trailer = trailer.to_vec();
-        self.spawn(async move {
-            let (place, patience) = (leader.waiting_reads.try_acquire(), responder.remaining() / 2);
-            if place.is_ok()
-                && tokio::time::timeout(patience, locks::await_free(&leader, prepared)).await.is_ok()
-            {
-                leader.execute(operation, &trailer, responder);
-            } else {
-                let cause =
-                    Error::unavailable(format_args!("`{first}` waits for the outcome of a transaction"));
-                Reply::Retry { leader: None, cause }.send(responder);
-            }
-            Ok(())
-        });
-    }
+pub(super) fn admit(leader: &Arc<Leader>, operation: Operation, trailer: &[u8], responder: Responder) {
+    // Calls wait in their mailboxes. All else would pile up at the gate of a leader that has lost its quorum.
+    let prepared = match &operation {
+        Operation::Call(_) | Operation::Transact { .. } => Vec::new(),
+        _ if leader.state().gate.is_full() => {
+            return Reply::retry("the shard's leader has a backlog of uncommitted writes").send(responder);
+        }
+        Operation::Prepare { .. } | Operation::Finish { .. } | Operation::FinishAll(_) => Vec::new(),
+        other => leader.state().locks.read_by(other),
+    };
+    let Some((first, _)) = prepared.first().cloned() else {
+        return execute(leader, operation, trailer, responder);
+    };
+    let waiting = Arc::clone(leader);
+    let trailer = trailer.to_vec();
+    leader.spawn(async move {
+        let (place, patience) = (waiting.waiting_reads.try_acquire(), responder.remaining() / 2);
+        if place.is_ok()
+            && tokio::time::timeout(patience, locks::await_free(&waiting, prepared)).await.is_ok()
+        {
+            execute(&waiting, operation, &trailer, responder);
+        } else {
+            let cause = Error::unavailable(format_args!("`{first}` waits for the outcome of a transaction"));
+            Reply::Retry { leader: None, cause }.send(responder);
+        }
+        Ok(())
+    });
+}
 
-    fn check_types(&self, operation: &Operation, trailer: &[u8]) -> Result<(), Error> {
-        match operation {
-            Operation::Call(call) => self.node.check_type(&call.key, declared_tags(trailer).pop().flatten()),
-            Operation::Transact { parts, .. } => {
-                let mut keys = parts.iter().zip(declared_tags(trailer));
-                keys.try_for_each(|(part, tag)| self.node.check_type(&part.key, tag))
-            }
-            _ => Ok(()),
+fn check_types(leader: &Leader, operation: &Operation, trailer: &[u8]) -> Result<(), Error> {
+    match operation {
+        Operation::Call(call) => leader.node.check_type(&call.key, declared_tags(trailer).pop().flatten()),
+        Operation::Transact { parts, .. } => {
+            let mut keys = parts.iter().zip(declared_tags(trailer));
+            keys.try_for_each(|(part, tag)| leader.node.check_type(&part.key, tag))
         }
+        _ => Ok(()),
     }
+}
 
-    fn execute(self: &Arc<Self>, operation: Operation, trailer: &[u8], responder: Responder) {
-        if let Err(error) = self.check_types(&operation, trailer) {
-            return Reply::Failed(error).send(responder);
+fn execute(leader: &Arc<Leader>, operation: Operation, trailer: &[u8], responder: Responder) {
+    if let Err(error) = check_types(leader, &operation, trailer) {
+        return Reply::Failed(error).send(responder);
+    }
+    if leader.term.is_read_only && operation.is_change() {
+        return Reply::Failed(Error::read_only()).send(responder);
+    }
+    // A failed disk drops the responder, so the caller retries.
+    let owned = || Arc::clone(leader);
+    let seen = || postcard::from_bytes(trailer).unwrap_or_default();
+    match operation {
+        Operation::Call(call) => mailbox::admit(leader, Job::new(call, trailer, responder)),
+        Operation::Deliver { source, generation, messages } => {
+            leader.spawn(inbox::receive(owned(), (source, generation), messages, responder));
         }
-        if self.term.is_read_only && operation.is_change() {
-            return Reply::Failed(Error::read_only()).send(responder);
+        Operation::Scan { prefix, from, limit, with_states } => {
+            queries::scan(leader, (&prefix, &from), limit, with_states, responder);
         }
-        // A failed disk drops the responder, so the caller retries.
-        let leader = || Arc::clone(self);
-        let seen = || postcard::from_bytes(trailer).unwrap_or_default();
-        match operation {
-            Operation::Call(call) => mailbox::admit(self, Job::new(call, trailer, responder)),
-            Operation::Deliver { source, generation, messages } => {
-                self.spawn(inbox::receive(leader(), (source, generation), messages, responder));
-            }
-            Operation::Scan { prefix, from, limit, with_states } => {
-                queries::scan(self, (&prefix, &from), limit, with_states, responder);
-            }
-            Operation::Inspect(key) => self.spawn(queries::inspect(leader(), key, responder)),
-            Operation::Changes { prefix, cursor } => feed::changes(self, &prefix, cursor, responder),
-            Operation::Backup(id, step) => backups::step(self, (id, trailer), step, responder),
-            Operation::Inbox(key) => self.spawn(inbox::check(leader(), key, responder)),
-            Operation::Retry { kind, key, from } => {
-                self.spawn(failing::retry(leader(), (kind, key), from, responder));
-            }
-            Operation::EndTurn(key) => running::end_turn(self, &key, responder),
-            Operation::Page { table, span, limit } => {
-                let (leader, limit) = (leader(), usize::try_from(limit).unwrap_or(usize::MAX));
-                let expected = postcard::from_bytes(trailer).unwrap_or(None);
-                let find = move |state: &State, cached: &Cached<'_>| match &table {
-                    Table::Collection { key, field } => {
-                        collections::page(&leader, (state, cached), key, field, span.clone(), limit)
-                    }
-                    Table::Index { kind, name } => {
-                        indexes::page(&leader, (state, cached), (kind, name), expected, &span, limit)
-                    }
-                };
-                reads::answer(self, find, responder);
-            }
-            Operation::Follow { key, field, from } => {
-                collections::follow(self, key, field, (from, seen()), responder);
-            }
-            Operation::Events { stream, from, waits } => {
-                self.spawn(stream_readers::answer(leader(), stream, (from, seen()), waits, responder));
-            }
-            Operation::ReadFeed { feed, read } => {
-                self.spawn(readers::answer(leader(), feed, (read, seen()), responder));
-            }
-            Operation::ScanFeed { feed, consumer, floor } => {
-                consumers::answer(self, (&feed, &consumer), floor, responder);
-            }
-            Operation::RemoveConsumer { stream, consumer } => {
-                streams::remove_consumer(self, &stream, &consumer, responder);
-            }
-            Operation::SkipEvent { stream, consumer, event } => {
-                self.spawn(consumer::skip_event(leader(), (stream, consumer), event, responder));
-            }
-            Operation::HasMessages { prefix, place } => {
-                self.spawn(search::answer(leader(), prefix, place, responder));
-            }
-            Operation::HasMessage { to, tags, place } => {
-                self.spawn(search::answer_for_key(leader(), (to, tags), place, responder));
-            }
-            Operation::HasReceipt { key, name } => {
-                receipts::answer_whether_used(self, &key, &name, responder);
-            }
-            Operation::Flush(messages) => self.spawn(flush::answer(leader(), messages, responder)),
-            Operation::MergeRegister { writer, register, put } => {
-                merging::answer(&self.node, writer, &register, &put).send(responder);
-            }
-            Operation::DescribeImport { key, method } => {
-                self.spawn(import::describe(leader(), (key, method), responder));
-            }
-            Operation::Import(batch) => self.spawn(import::execute(leader(), batch, responder)),
-            Operation::Catalog => self.spawn(catalog::answer(leader(), responder)),
-            Operation::Transact { parts, identity } => {
-                home::begin(self, (parts, &identity), trailer, responder);
-            }
-            Operation::Prepare { attempt, keys } => {
-                let state = &mut *self.state();
-                let is_prepared = locks::prepare(self, state, attempt, &keys);
-                self.reply(state, responder, Reply::done(&is_prepared));
-            }
-            Operation::Finish { attempt, keys, commits } => {
-                self.spawn(locks::finish_all(leader(), vec![(attempt, keys)], commits, responder));
-            }
-            Operation::FinishAll(attempts) => {
-                self.spawn(locks::finish_all(leader(), attempts, true, responder));
-            }
-            Operation::Resolve(attempt) => self.spawn(home::resolve(leader(), attempt, responder)),
-            Operation::Settle { key, commits } => {
-                self.spawn(locks::settle(leader(), key, commits, responder));
-            }
+        Operation::Inspect(key) => leader.spawn(queries::inspect(owned(), key, responder)),
+        Operation::Changes { prefix, cursor } => feed::changes(leader, &prefix, cursor, responder),
+        Operation::Backup(id, step) => backups::step(leader, (id, trailer), step, responder),
+        Operation::Inbox(key) => leader.spawn(inbox::check(owned(), key, responder)),
+        Operation::Retry { kind, key, from } => {
+            leader.spawn(failing::retry(owned(), (kind, key), from, responder));
+        }
+        Operation::EndTurn(key) => running::end_turn(leader, &key, responder),
+        Operation::Page { table, span, limit } => {
+            let (reading, limit) = (owned(), usize::try_from(limit).unwrap_or(usize::MAX));
+            let expected = postcard::from_bytes(trailer).unwrap_or(None);
+            let find = move |state: &State, cached: &Cached<'_>| match &table {
+                Table::Collection { key, field } => {
+                    collections::page(&reading, (state, cached), key, field, span.clone(), limit)
+                }
+                Table::Index { kind, name } => {
+                    indexes::page(&reading, (state, cached), (kind, name), expected, &span, limit)
+                }
+            };
+            reads::answer(leader, find, responder);
+        }
+        Operation::Follow { key, field, from } => {
+            collections::follow(leader, key, field, (from, seen()), responder);
+        }
+        Operation::Events { stream, from, waits } => {
+            leader.spawn(stream_readers::answer(owned(), stream, (from, seen()), waits, responder));
+        }
+        Operation::ReadFeed { feed, read } => {
+            leader.spawn(readers::answer(owned(), feed, (read, seen()), responder));
+        }
+        Operation::ScanFeed { feed, consumer, floor } => {
+            consumers::answer(leader, (&feed, &consumer), floor, responder);
+        }
+        Operation::RemoveConsumer { stream, consumer } => {
+            streams::remove_consumer(leader, &stream, &consumer, responder);
+        }
+        Operation::SkipEvent { stream, consumer, event } => {
+            leader.spawn(consumer::skip_event(owned(), (stream, consumer), event, responder));
+        }
+        Operation::HasMessages { prefix, place } => {
+            leader.spawn(search::answer(owned(), prefix, place, responder));
+        }
+        Operation::HasMessage { to, tags, place } => {
+            leader.spawn(search::answer_for_key(owned(), (to, tags), place, responder));
+        }
+        Operation::HasReceipt { key, name } => {
+            receipts::answer_whether_used(leader, &key, &name, responder);
+        }
+        Operation::Flush(messages) => leader.spawn(flush::answer(owned(), messages, responder)),
+        Operation::MergeRegister { writer, register, put } => {
+            merging::answer(&leader.node, writer, &register, &put).send(responder);
+        }
+        Operation::DescribeImport { key, method } => {
+            leader.spawn(import::describe(owned(), (key, method), responder));
+        }
+        Operation::Import(batch) => leader.spawn(import::execute(owned(), batch, responder)),
+        Operation::Catalog => leader.spawn(catalog::answer(owned(), responder)),
+        Operation::Transact { parts, identity } => {
+            home::begin(leader, (parts, &identity), trailer, responder);
+        }
+        Operation::Prepare { attempt, keys } => {
+            let state = &mut *leader.state();
+            let is_prepared = locks::prepare(leader, state, attempt, &keys);
+            leader.reply(state, responder, Reply::done(&is_prepared));
+        }
+        Operation::Finish { attempt, keys, commits } => {
+            leader.spawn(locks::finish_all(owned(), vec![(attempt, keys)], commits, responder));
+        }
+        Operation::FinishAll(attempts) => {
+            leader.spawn(locks::finish_all(owned(), attempts, true, responder));
+        }
+        Operation::Resolve(attempt) => leader.spawn(home::resolve(owned(), attempt, responder)),
+        Operation::Settle { key, commits } => {
+            leader.spawn(locks::settle(owned(), key, commits, responder));
         }
     }
 }

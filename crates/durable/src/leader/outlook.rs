@@ -14,7 +14,7 @@ use crate::reminders::overdue;
 /// Whether a commit, a message, a transaction or a batch of events is under way.
 pub(super) fn is_busy(leader: &Leader) -> bool {
     let state = leader.state();
-    state.is_over
+    state.is_over()
         || !state.gate.is_empty()
         || state.gate.counters.outbox_bytes > 0
         || !state.transactions.is_empty()

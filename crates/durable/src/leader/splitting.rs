@@ -147,7 +147,7 @@ pub(super) async fn duties_done(leader: &Leader) -> Result<(), Broken> {
 
 impl State {
     /// A message in the outbox would be overtaken by the child's. A prepared turn would be finished at the wrong shard.
-    pub(super) fn is_quiet(&mut self) -> bool {
+    pub(crate) fn is_quiet(&mut self) -> bool {
         let has_duties = self.gate.counters.outbox_bytes > 0 || self.locks.any_prepared().is_some();
         !has_duties && !self.gate.has_writes() && !self.backups.is_paused()
     }

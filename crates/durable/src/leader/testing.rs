@@ -8,7 +8,7 @@ use genserver::System;
 use keyed::Key;
 use shards::{Application, Broken, Host, Leadership, Serving, ShardId};
 
-use super::Leader;
+use super::{Leader, start};
 use crate::client::Client;
 use crate::client::caller::Caller;
 use crate::decoders::node::{self, Alone, DATA_DIR};
@@ -24,7 +24,7 @@ impl Application for Captured {
     }
 
     fn lead(&self, leadership: Leadership) -> Result<Arc<dyn Serving>, Broken> {
-        let leader = Leader::start(Arc::clone(&self.0), leadership)?;
+        let leader = start(Arc::clone(&self.0), leadership)?;
         locked(&self.1).push(Arc::clone(&leader));
         Ok(leader)
     }

@@ -267,7 +267,7 @@ pub(crate) fn store(leader: &Leader, state: &mut State, name: &str, head: Head, 
 }
 
 /// Starts the tasks of each stream, when the program declares it.
-pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
+pub(crate) async fn start_all(leader: Arc<Leader>) -> Result<(), Broken> {
     let (mut streams, mut seen) = (leader.node.watch_streams(), Vec::new());
     leader.spawn(save_positions(Arc::clone(&leader)));
     loop {
