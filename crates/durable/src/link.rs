@@ -16,7 +16,6 @@ use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Expiring, Page, turns};
 use crate::format::value_type::ValueType;
 use crate::leader::{Cached, Leader};
-use crate::messages::outbox;
 use crate::turns::running::Activity;
 
 /// What the effects and the collections of one loaded server share.
@@ -58,7 +57,10 @@ impl Link {
 
     /// Whether neither the outbox nor the inbox of that key is full.
     pub(crate) fn has_room_for(&self, to: &Key) -> bool {
-        self.leader.upgrade().is_none_or(|leader| outbox::has_room(&leader, to))
+        self.leader.upgrade().is_none_or(|leader| {
+            let state = leader.state();
+            state.outbox.has_room(leader.view(), &state.gate, to)
+        })
     }
 
     /// The kinds that this node runs.

@@ -19,7 +19,7 @@ use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::changes::Subject;
 use crate::format::rows::collections::Header;
 use crate::format::value_type::ValueType;
-use crate::kind::AnyKind;
+use crate::kind::{AnyKind, INBOX};
 use crate::log_limit::LogLimit;
 use crate::status::{Collection, Counts, StoredState};
 use crate::streams::Declared;
@@ -115,6 +115,11 @@ impl Node {
 
     pub(crate) fn kind_or_stand_in(&self, kind: &str) -> Result<Arc<dyn AnyKind>, Error> {
         self.kind(kind).or_else(|unknown| self.stand_in(kind).ok_or(unknown))
+    }
+
+    /// How many stored messages may wait for a key.
+    pub(crate) fn inbox_limit(&self, key: &Key) -> usize {
+        self.kind(key.kind()).map_or(INBOX, |kind| kind.options().inbox)
     }
 
     /// A stored state and its collections, for an operator.

@@ -20,8 +20,9 @@ use crate::streams::leader::store;
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     let prefix = Row::Backfill.prefix();
     let (mut from, mut uncommitted_bytes) = (Bytes::from_static(prefix), 0);
+    let signals = leader.state().streams.signals();
     loop {
-        let added = leader.has_backfill.notified();
+        let added = signals.has_backfill.notified();
         match leader.first(from.clone(), &rows::end_of(prefix)).await? {
             Some((row, _)) => {
                 uncommitted_bytes += add_page(&leader, &row).await?;

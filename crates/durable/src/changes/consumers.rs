@@ -29,8 +29,8 @@ use crate::streams::leader::store;
 /// How far a consumer's scan has come when a delivery has succeeded.
 #[derive(Debug, Clone)]
 pub(crate) struct Scanned {
-    floor: u64,
-    stage: ScanStage,
+    pub(crate) floor: u64,
+    pub(crate) stage: ScanStage,
 }
 
 impl Scanned {
@@ -77,8 +77,9 @@ pub(crate) async fn next_delivery(
 pub(super) async fn coordinate(leader: Arc<Leader>, name: String, consumer: String) -> Result<(), Broken> {
     let client = &leader.node.client;
     let mut announced = 0;
+    let signals = leader.state().streams.signals();
     loop {
-        let changed = leader.scan_changed.notified();
+        let changed = signals.scan_changed.notified();
         let due = |feed: &StoredFeed| {
             let scan = feed.scans.get(&consumer)?;
             let is_due = match scan.stage {

@@ -82,7 +82,8 @@ async fn events(
         })))
     };
     let none = Reply::done(&FeedPage::Events { events: Vec::new(), backlog: 0, is_last: false });
-    reads::await_rows(leader, &leader.stream_changed, find, none, responder).await
+    let signals = leader.state().streams.signals();
+    reads::await_rows(leader, &signals.changed, find, none, responder).await
 }
 
 fn restart(head: &Head, (epoch, floor): (u64, u64), term: Option<TermId>) -> Reply {

@@ -11,8 +11,9 @@ use crate::format::rows::Write;
 use crate::format::rows::changes::{Backfill, StoredChange, Subject, backfill};
 use crate::format::rows::collections::{Header, elements};
 use crate::format::rows::turns::state as state_row;
-use crate::leader::{Cached, Leader, State};
-use crate::streams::leader::Planned;
+use crate::leader::Cached;
+use crate::node::Node;
+use crate::streams::leader::{Planned, Streams};
 
 /// What has happened to a key.
 #[derive(Clone, Copy)]
@@ -38,8 +39,8 @@ struct TurnChanges {
 }
 
 impl Before {
-    pub(crate) fn read(state: &State, cached: &Cached<'_>, key: &Key) -> Result<Self, Unread> {
-        if state.streams.feeds_of(key.kind()).any(|(_, subject, _)| subject.field.is_some()) {
+    pub(crate) fn read(streams: &Streams, cached: &Cached<'_>, key: &Key) -> Result<Self, Unread> {
+        if streams.feeds_of(key.kind()).any(|(_, subject, _)| subject.field.is_some()) {
             return Ok(Self(cached.bytes(&state_row(key.as_str()))?));
         }
         Ok(Self(None))
@@ -47,10 +48,10 @@ impl Before {
 }
 
 /// Plans the changes. It turns off the feeds that this build does not have.
-pub(crate) fn plan(leader: &Leader, state: &State, key: &Key, outcome: Outcome<'_>, planned: &mut Planned) {
-    for (name, Subject { field, .. }, head) in state.streams.feeds_of(key.kind()) {
+pub(crate) fn plan(node: &Node, streams: &Streams, key: &Key, outcome: Outcome<'_>, planned: &mut Planned) {
+    for (name, Subject { field, .. }, head) in streams.feeds_of(key.kind()) {
         // Without the kind, a leader only deletes keys, and finishes the turns that others have prepared.
-        if leader.node.stream(name).is_none() && leader.node.kind(key.kind()).is_ok() {
+        if node.stream(name).is_none() && node.kind(key.kind()).is_ok() {
             host::reached("a build without a feed turns it off");
             let mut head = head.clone();
             head.feed_mut().epoch = None;

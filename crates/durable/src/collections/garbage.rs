@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use keyed::Key;
 use netkernel::host::{self, Limit};
-use shards::rows::Span;
-use shards::{Broken, Reading, Unread};
-use tokio::sync::oneshot;
+use shards::rows::{Page, Span};
+use shards::{Broken, Gate, Reading, Unread};
+use tokio::sync::{Notify, oneshot};
 
 use crate::format::rows::collections::{GARBAGE, elements, garbage};
 use crate::format::rows::{self, Row, Write};
@@ -21,15 +21,17 @@ pub(crate) struct Garbage {
     known: BTreeMap<Bytes, Span>,
     /// From this row on, further ones may be stored.
     unread: Option<Bytes>,
+    /// There are further rows to delete.
+    added: Arc<Notify>,
 }
 
 impl Garbage {
     pub(crate) fn new() -> Self {
-        Self { known: BTreeMap::new(), unread: Some(Bytes::from_static(GARBAGE)) }
+        Self { known: BTreeMap::new(), unread: Some(Bytes::from_static(GARBAGE)), added: Arc::default() }
     }
 
-    /// Takes the ranges among these writes, and returns whether there are any.
-    pub(crate) fn note(&mut self, writes: &[Write]) -> bool {
+    /// Takes the ranges among these writes.
+    pub(crate) fn note(&mut self, writes: &[Write]) {
         let mut has_any = false;
         for (row, until) in writes.iter().filter(|(row, _)| is_garbage(row)) {
             let Some(until) = until else { continue };
@@ -40,11 +42,49 @@ impl Garbage {
                 self.unread = Some(row.clone());
             }
         }
-        has_any
+        if has_any {
+            self.added.notify_waiters();
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
         self.known.len()
+    }
+
+    pub(crate) fn added(&self) -> Arc<Notify> {
+        Arc::clone(&self.added)
+    }
+
+    /// The row of each known range, and what is left of that.
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = (&Bytes, &Span)> {
+        self.known.iter()
+    }
+
+    pub(crate) fn has_unread(&self) -> bool {
+        self.unread.is_some()
+    }
+
+    /// Where to read further ranges, if there may be any and memory has room for them.
+    pub(crate) fn next_to_read(&self) -> Option<&Bytes> {
+        self.unread.as_ref().filter(|_| self.known.len() <= KNOWN_MAX.get() / 2)
+    }
+
+    pub(crate) fn add_read(&mut self, page: Page) {
+        self.unread = page.next;
+        for (row, until) in page.rows {
+            self.insert(row, until);
+        }
+    }
+
+    /// The range of a row is swept up to `from`. Returns whether nothing is left of it.
+    pub(crate) fn advance(&mut self, row: &Bytes, from: Bytes) -> bool {
+        let span = self.known.get_mut(row).expect("only the task that sweeps removes a range");
+        span.from = from;
+        let is_swept = span.is_empty();
+        if is_swept {
+            self.known.remove(row);
+        }
+        is_swept
     }
 
     /// A key that was deleted again has a longer range. No row returns to the part that is swept.
@@ -55,8 +95,8 @@ impl Garbage {
 }
 
 /// The write that has all collections of a key deleted. Those of its next life get higher ids.
-pub(crate) fn of_key(state: &State, key: &Key) -> Write {
-    garbage(&elements(key, 0), elements(key, state.gate.next_number()))
+pub(crate) fn discard_collections(gate: &Gate<Release>, key: &Key) -> Write {
+    garbage(&elements(key, 0), elements(key, gate.next_number()))
 }
 
 /// Whether the key has a row in any collection. Rows that were just deleted may count.
@@ -70,8 +110,9 @@ pub(crate) fn is_garbage(row: &[u8]) -> bool {
 }
 
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
+    let signal = leader.state().garbage.added();
     loop {
-        let added = leader.has_garbage.notified();
+        let added = signal.notified();
         clean_up::begin_step(&mut leader.state(), Chore::Garbage);
         load(&leader).await?;
         if !sweep(&leader).await? {
@@ -107,18 +148,16 @@ pub(crate) async fn count(leader: &Leader) -> Result<u64, Broken> {
 /// Reads a page of the stored ranges, if memory has room for it.
 async fn load(leader: &Leader) -> Result<(), Broken> {
     let read = |state: &State, cached: &Cached<'_>| {
-        let Garbage { known, unread } = &state.garbage;
-        let from = unread.as_ref().filter(|_| known.len() <= KNOWN_MAX.get() / 2);
+        let from = state.garbage.next_to_read();
         from.map(|from| cached.scan(from, &rows::end_of(GARBAGE), PAGE_ROWS.get())).transpose()
     };
     let (mut state, Some(page)) = leader.lock_with(read).await? else { return Ok(()) };
-    state.garbage.unread = page.next;
-    for (row, until) in page.rows {
+    for (row, until) in &page.rows {
         let is_ours = |letter| row[GARBAGE.len()..].starts_with(letter) && until.starts_with(letter);
         let is_sound = is_ours(Row::Element.prefix()) || is_ours(Row::IndexEntry.prefix());
         leader.term.health.parsed(is_sound.then_some(()))?;
-        state.garbage.insert(row, until);
     }
+    state.garbage.add_read(page);
     Ok(())
 }
 
@@ -129,11 +168,11 @@ async fn sweep(leader: &Leader) -> Result<bool, Broken> {
     let mut ranges = Vec::new();
     let (reading, known, has_unread) = {
         let State { garbage, gate, .. } = &*leader.state();
-        let mut readings = garbage.known.iter().map(|(row, span)| {
+        let mut readings = garbage.ranges().map(|(row, span)| {
             ranges.push((row.clone(), span.until.clone()));
             gate.read(span.clone(), PAGE_ROWS.get()).with_foreign_rows()
         });
-        (Reading::pages(&mut readings, PAGE_ROWS.get()), garbage.len(), garbage.unread.is_some())
+        (Reading::pages(&mut readings, PAGE_ROWS.get()), garbage.len(), garbage.has_unread())
     };
     let pages = reading.await?;
     let is_behind = has_unread || pages.len() < known || pages.iter().any(|page| page.next.is_some());
@@ -151,10 +190,7 @@ async fn sweep(leader: &Leader) -> Result<bool, Broken> {
         let (state, mut writes) = (&mut *leader.state(), Vec::new());
         for ((row, until), page) in ranges.into_iter().zip(pages) {
             writes.extend(page.rows.into_iter().map(|(row, _)| (row, None)));
-            let span = state.garbage.known.get_mut(&row).expect("only this task removes a range");
-            span.from = page.next.unwrap_or(until);
-            if span.is_empty() {
-                state.garbage.known.remove(&row);
+            if state.garbage.advance(&row, page.next.unwrap_or(until)) {
                 writes.push((row, None));
             }
         }

@@ -38,6 +38,32 @@ impl Followers {
             changed.notify_waiters();
         }
     }
+
+    /// What wakes a new follower of a key. It must give that back.
+    pub(crate) fn add(&mut self, key: &Key) -> Arc<Notify> {
+        Arc::clone(self.waiting.entry(key.clone()).or_default())
+    }
+
+    pub(crate) fn remove(&mut self, key: &Key, changed: Arc<Notify>) {
+        drop(changed);
+        if self.waiting.get(key).is_some_and(|changed| Arc::strong_count(changed) == 1) {
+            self.waiting.remove(key);
+        }
+    }
+
+    /// Shows `look` the path and the header of each collection in a state.
+    pub(crate) fn with_collections<T>(
+        &self,
+        stored: &Tagged,
+        look: impl FnOnce(&[(String, Header)]) -> T,
+    ) -> T {
+        let (body, collections) = &mut *locked(&self.last_read);
+        if *body != stored.body {
+            *collections = encoding::tree_of(stored).map(|tree| Header::all_in(&tree)).unwrap_or_default();
+            *body = stored.body.clone();
+        }
+        look(collections)
+    }
 }
 
 /// The collection in a field. `None` if it has never been stored.
@@ -51,25 +77,21 @@ fn header(
     else {
         return Ok(Ok(None));
     };
-    let mut last = locked(&state.followers.last_read);
-    if last.0 != stored.body {
-        *last = (
-            stored.body.clone(),
-            encoding::tree_of(&stored).map(|tree| Header::all_in(&tree)).unwrap_or_default(),
-        );
-    }
-    if let Some((_, header)) = last.1.iter().find(|(path, _)| path == field) {
-        return Ok(Ok(Some(*header)));
-    }
-    // An older build may have stored the state, whose next turn adds the field.
-    let added =
-        leader.node.kind(key.kind()).ok().and_then(|kind| kind.collections(&leader.node.system, &stored));
-    let fields: BTreeSet<_> = last.1.iter().map(|(path, _)| path).chain(added.iter().flatten()).collect();
-    if fields.is_empty() || fields.iter().any(|path| *path == field) {
-        return Ok(Ok(None));
-    }
-    let fields: Vec<_> = fields.iter().take(FIELDS_SHOWN).map(|path| format!("`{path}`")).collect();
-    Ok(Err(Error::invalid(format_args!("`{key}` has no collection `{field}`, only {}", fields.join(", ")))))
+    Ok(state.followers.with_collections(&stored, |collections| {
+        if let Some((_, header)) = collections.iter().find(|(path, _)| path == field) {
+            return Ok(Some(*header));
+        }
+        // An older build may have stored the state, whose next turn adds the field.
+        let added =
+            leader.node.kind(key.kind()).ok().and_then(|kind| kind.collections(&leader.node.system, &stored));
+        let fields: BTreeSet<_> =
+            collections.iter().map(|(path, _)| path).chain(added.iter().flatten()).collect();
+        if fields.is_empty() || fields.iter().any(|path| *path == field) {
+            return Ok(None);
+        }
+        let fields: Vec<_> = fields.iter().take(FIELDS_SHOWN).map(|path| format!("`{path}`")).collect();
+        Err(Error::invalid(format_args!("`{key}` has no collection `{field}`, only {}", fields.join(", "))))
+    }))
 }
 
 pub(crate) fn page(
@@ -113,7 +135,7 @@ pub(crate) fn follow(
     (from, seen): (Position, Option<TermId>),
     responder: Responder,
 ) {
-    let changed = Arc::clone(leader.state().followers.waiting.entry(key.clone()).or_default());
+    let changed = leader.state().followers.add(&key);
     let waiting = Arc::clone(leader);
     leader.spawn(async move {
         let reader = waiting.witness(seen).await?;
@@ -122,11 +144,7 @@ pub(crate) fn follow(
             entries(&waiting, (state, cached), &key, &field, (from, reader))
         };
         let result = reads::await_rows(&waiting, &changed, find, none, responder).await;
-        let followers = &mut waiting.state().followers.waiting;
-        drop(changed);
-        if followers.get(&key).is_some_and(|changed| Arc::strong_count(changed) == 1) {
-            followers.remove(&key);
-        }
+        waiting.state().followers.remove(&key, changed);
         result
     });
 }

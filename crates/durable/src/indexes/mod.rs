@@ -8,13 +8,14 @@ mod check;
 pub(crate) mod function;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use keyed::Key;
 use netkernel::host;
 use shards::rows::Span;
-use shards::{Broken, Gate, Unread, encode};
+use shards::{Broken, Gate, Leadership, Unread, encode};
+use tokio::sync::Notify;
 
 use crate::error::Error;
 use crate::format::rows::collections::garbage;
@@ -22,10 +23,13 @@ use crate::format::rows::indexes::{
     Fingerprint, Registered, entries, entry, of_key, parse_registration, registration,
 };
 use crate::format::rows::transactions::Values;
-use crate::format::rows::{Row, Write, end_of};
+use crate::format::rows::turns::state as state_row;
+use crate::format::rows::{self, Row, Write, end_of};
 use crate::format::wire::Reply;
+use crate::kind::AnyKind;
 use crate::leader::reads::Found;
 use crate::leader::{Cached, Leader, Release, State};
+use crate::node::Node;
 use crate::status::Problem;
 
 /// The registered indexes of a shard.
@@ -35,19 +39,21 @@ pub(crate) struct Indexes {
     registered: BTreeMap<String, BTreeMap<String, Index>>,
     /// By kind, the key at which its indexes cannot be built, and why.
     stuck: BTreeMap<String, (Key, String)>,
+    /// A turn has dropped an index.
+    dropped: Arc<Notify>,
 }
 
 #[derive(Clone)]
 pub(crate) struct Index {
-    registered: Registered,
+    pub(crate) registered: Registered,
     /// Of the function that has computed all entries, also those of prepared turns. `None` if that is unknown.
     fingerprint: Option<Fingerprint>,
     /// Its entries are those of this leader's function, as far as it is built.
     is_confirmed: bool,
-    /// This leader has run [`adopt`].
+    /// This leader has run [`Indexes::adopt`].
     is_adopted: bool,
     /// The key of any entry, by which a caller sees whether its bounds have the right type.
-    example: OnceLock<Bytes>,
+    pub(crate) example: OnceLock<Bytes>,
 }
 
 impl Index {
@@ -60,7 +66,7 @@ impl Index {
     }
 
     /// Whether it is built for the state in this row.
-    fn covers(&self, row: &Bytes) -> bool {
+    pub(crate) fn covers(&self, row: &Bytes) -> bool {
         self.registered.next.as_ref().is_none_or(|next| row < next)
     }
 
@@ -81,7 +87,7 @@ impl Index {
     }
 }
 
-/// The part of a turn. [`apply`] must follow when it is submitted.
+/// The part of a turn. [`Indexes::apply`] must follow when it is submitted.
 #[derive(Default)]
 pub(crate) struct Planned {
     pub(crate) writes: Vec<Write>,
@@ -91,9 +97,9 @@ pub(crate) struct Planned {
 }
 
 impl Indexes {
-    pub(crate) fn load(term: &shards::Leadership, gate: &Gate<Release>) -> Result<Self, Broken> {
+    pub(crate) fn load(term: &Leadership, gate: &Gate<Release>) -> Result<Self, Broken> {
         let mut indexes = Self::default();
-        for (row, value) in crate::format::rows::all(gate, Row::Index.prefix())? {
+        for (row, value) in rows::all(gate, Row::Index.prefix())? {
             let (kind, name) = term.health.parsed(parse_registration(&row))?;
             let fingerprint =
                 postcard::from_bytes::<(Registered, Fingerprint)>(&value).ok().map(|(_, last)| last);
@@ -111,7 +117,7 @@ impl Indexes {
         self.registered.get_mut(kind).into_iter().flatten()
     }
 
-    fn get(&self, kind: &str, name: &str) -> Option<&Index> {
+    pub(crate) fn get(&self, kind: &str, name: &str) -> Option<&Index> {
         self.registered.get(kind)?.get(name)
     }
 
@@ -126,74 +132,192 @@ impl Indexes {
             self.of_kind(kind).filter(|(_, index)| !index.is_built()).map(problem)
         })
     }
-}
 
-/// Plans the entries of a key whose new state has these values. It drops the indexes that this build does not have.
-pub(crate) fn plan(state: &State, (key, old): (&Key, &Entries), values: &Values) -> Planned {
-    let (mut planned, mut wanted) = (Planned::default(), BTreeSet::new());
-    for (name, index) in state.indexes.of_kind(key.kind()) {
-        match values.iter().find(|(known, _)| known == name) {
-            Some((_, values)) => {
-                wanted.extend(values.iter().map(|value| (index.registered.id, value.clone())));
+    pub(crate) fn dropped(&self) -> Arc<Notify> {
+        Arc::clone(&self.dropped)
+    }
+
+    /// An index, if it can answer a query. `expected` is the caller's function, if its node has one.
+    pub(crate) fn complete(
+        &self,
+        node: &Node,
+        (kind, name): (&str, &str),
+        expected: Option<Fingerprint>,
+    ) -> Option<&Index> {
+        let index = self.get(kind, name).filter(|index| index.is_built())?;
+        let is_right = match node.kind(kind).is_ok_and(|kind| kind.indexes().contains(&name)) {
+            true => index.is_confirmed,
+            // This leader has no function to compare the entries with.
+            false => expected.is_none() || expected == index.fingerprint,
+        };
+        is_right.then_some(index)
+    }
+
+    /// Plans the entries of a key whose new state has these values. It drops the indexes that this build does not have.
+    pub(crate) fn plan(&self, (key, old): (&Key, &Entries), values: &Values) -> Planned {
+        let (mut planned, mut wanted) = (Planned::default(), BTreeSet::new());
+        for (name, index) in self.of_kind(key.kind()) {
+            match values.iter().find(|(known, _)| known == name) {
+                Some((_, values)) => {
+                    wanted.extend(values.iter().map(|value| (index.registered.id, value.clone())));
+                }
+                None => {
+                    planned
+                        .writes
+                        .extend([(registration(key.kind(), name), None), dropped(&index.registered)]);
+                    planned.dropped.push(name.clone());
+                }
             }
-            None => {
-                planned.writes.extend([(registration(key.kind(), name), None), dropped(&index.registered)]);
-                planned.dropped.push(name.clone());
+        }
+        if self.of_kind(key.kind()).next().is_some() {
+            planned.is_indexed = true;
+            old.replace(key, &wanted, &mut planned.writes);
+        }
+        planned
+    }
+
+    /// Forgets the indexes that a turn has dropped, and returns its writes.
+    pub(crate) fn apply(&mut self, node: &Node, kind: &str, planned: Planned) -> Vec<Write> {
+        let Planned { mut writes, dropped, is_indexed } = planned;
+        if let Some(registered) = self.registered.get_mut(kind).filter(|_| !dropped.is_empty()) {
+            host::reached("an index is dropped");
+            registered.retain(|name, _| !dropped.contains(name));
+            // Another build may have prepared the turn, and this one has the index.
+            self.dropped.notify_waiters();
+        }
+        if is_indexed {
+            self.adopt(node, kind, &mut writes);
+        }
+        writes
+    }
+
+    /// Adds the writes that remove the fingerprints of other functions. They must commit with this leader's first state or prepared turn
+    /// of the kind. Otherwise a rollback would trust the entries that this build has written.
+    pub(crate) fn adopt(&mut self, node: &Node, kind: &str, writes: &mut Vec<Write>) {
+        for (name, index) in self.of_kind_mut(kind).filter(|(_, index)| !index.is_adopted) {
+            // Without the kind, a leader only finishes the turns that others have prepared.
+            let Ok(own) = node.kind(kind) else { return };
+            index.is_adopted = true;
+            let version =
+                if index.registered.version == own.version() { own.version() } else { Registered::MIXED };
+            let fingerprint = index.fingerprint.filter(|stored| own.fingerprint(name) == Some(*stored));
+            if index.attribute(version, fingerprint) {
+                writes.push(index.write(kind, name));
             }
         }
     }
-    if state.indexes.of_kind(key.kind()).next().is_some() {
-        planned.is_indexed = true;
-        old.replace(key, &wanted, &mut planned.writes);
-    }
-    planned
-}
 
-/// Forgets the indexes that a turn has dropped, and returns its writes.
-pub(crate) fn apply(
-    leader: &Leader,
-    state: &mut State,
-    kind: &str,
-    Planned { mut writes, dropped, is_indexed }: Planned,
-) -> Vec<Write> {
-    if let Some(registered) = state.indexes.registered.get_mut(kind).filter(|_| !dropped.is_empty()) {
-        host::reached("an index is dropped");
-        registered.retain(|name, _| !dropped.contains(name));
-        // Another build may have prepared the turn, and this one has the index.
-        leader.index_dropped.notify_waiters();
+    /// Adds the writes that register the new indexes of a kind. Returns the first state that one of its indexes may lack.
+    pub(crate) fn register(
+        &mut self,
+        gate: &Gate<Release>,
+        (kind, own): (&str, &dyn AnyKind),
+        writes: &mut Vec<Write>,
+    ) -> Option<Bytes> {
+        let registered = self.registered.entry(kind.to_owned()).or_default();
+        for name in own.indexes() {
+            if !registered.contains_key(name) {
+                let next = Some(state_row(&format!("{kind}/")));
+                let empty = Registered { id: gate.next_number(), version: own.version(), next };
+                let index = Index { is_confirmed: true, ..Index::new(empty, None) };
+                writes.push(index.write(kind, name));
+                registered.insert(name.to_owned(), index);
+            }
+        }
+        own.indexes().into_iter().filter_map(|name| registered[name].registered.next.clone()).min()
     }
-    if is_indexed {
-        adopt(leader, state, kind, &mut writes);
-    }
-    writes
-}
 
-/// Adds the writes that remove the fingerprints of other functions. They must commit with this leader's first state or prepared turn
-/// of the kind. Otherwise a rollback would trust the entries that this build has written.
-pub(crate) fn adopt(leader: &Leader, state: &mut State, kind: &str, writes: &mut Vec<Write>) {
-    for (name, index) in state.indexes.of_kind_mut(kind).filter(|(_, index)| !index.is_adopted) {
-        // Without the kind, a leader only finishes the turns that others have prepared.
-        let Ok(own) = leader.node.kind(kind) else { return };
-        index.is_adopted = true;
-        let version =
-            if index.registered.version == own.version() { own.version() } else { Registered::MIXED };
-        let fingerprint = index.fingerprint.filter(|stored| own.fingerprint(name) == Some(*stored));
-        if index.attribute(version, fingerprint) {
+    /// Returns the writes that store how far a build has come. `rest` is what it has left, and `stuck` the key that stops it.
+    pub(crate) fn advance(
+        &mut self,
+        (kind, own): (&str, &dyn AnyKind),
+        rest: &Span,
+        stuck: Option<(Key, String)>,
+    ) -> Vec<Write> {
+        let mut writes = Vec::new();
+        for (name, index) in self.of_kind_mut(kind) {
+            let next = (!rest.is_empty()).then(|| rest.from.clone());
+            if index.registered.next.is_some()
+                && index.registered.next != next
+                && own.indexes().contains(&name.as_str())
+            {
+                index.registered.next = next;
+                writes.push(index.write(kind, name));
+            }
+        }
+        self.stuck.remove(kind);
+        self.stuck.extend(stuck.map(|stuck| (kind.to_owned(), stuck)));
+        writes
+    }
+
+    /// Ends the doubt about the indexes that need no comparison with the states in `rest`. Returns whether that holds for all.
+    pub(crate) fn confirm(
+        &mut self,
+        (kind, own): (&str, &dyn AnyKind),
+        rest: &Span,
+        trusts_fingerprints: bool,
+    ) -> bool {
+        let mut is_all = true;
+        for (name, index) in self.of_kind_mut(kind) {
+            let Some(own) = own.fingerprint(name) else { continue };
+            index.is_confirmed |= rest.is_empty()
+                || !index.covers(&rest.from)
+                || (trusts_fingerprints && index.fingerprint == Some(own));
+            is_all &= index.is_confirmed;
+        }
+        is_all
+    }
+
+    /// The writes that tell later leaders that the indexes are those of this build. `has_skipped`: the check could not read every state.
+    pub(crate) fn attribute(&mut self, (kind, own): (&str, &dyn AnyKind), has_skipped: bool) -> Vec<Write> {
+        let mut writes = Vec::new();
+        for (name, index) in self.of_kind_mut(kind) {
+            let Some(fingerprint) = own.fingerprint(name) else { continue };
+            let is_proven = index.fingerprint == Some(fingerprint) || !has_skipped;
+            if index.attribute(own.version(), is_proven.then_some(fingerprint)) {
+                writes.push(index.write(kind, name));
+            }
+        }
+        writes
+    }
+
+    /// Has each of these indexes built again from its first wrong state on. Returns the writes that store that.
+    pub(crate) fn make_incomplete(
+        &mut self,
+        (kind, own): (&str, &dyn AnyKind),
+        mut first_differences: BTreeMap<&str, Bytes>,
+    ) -> Vec<Write> {
+        let mut writes = Vec::new();
+        for (name, index) in self.of_kind_mut(kind) {
+            let Some(row) = first_differences.remove(name.as_str()) else { continue };
+            host::reached("the function of an index has changed");
+            if index.fingerprint == own.fingerprint(name) {
+                tracing::warn!(kind, index = name, "an index is built again: its function is not pure");
+            } else {
+                tracing::info!(
+                    kind,
+                    index = name,
+                    "an index is built again, because its function has changed"
+                );
+            }
+            index.registered.next = Some(row);
+            index.example.take();
             writes.push(index.write(kind, name));
         }
+        writes
     }
 }
 
 /// The ids of the indexes that have a key, each with a value. A build changes them, so use them under the lock that has read them.
 #[derive(Default)]
-pub(crate) struct Entries(BTreeSet<(u64, Bytes)>);
+pub(crate) struct Entries(pub(crate) BTreeSet<(u64, Bytes)>);
 
 impl Entries {
     pub(crate) fn read(cached: &Cached<'_>, key: &Key) -> Result<Self, Unread> {
         Ok(Self(cached.get(&of_key(key))?.unwrap_or_default()))
     }
 
-    fn values(&self, index: u64) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn values(&self, index: u64) -> impl Iterator<Item = &Bytes> {
         self.0.iter().filter(move |(id, _)| *id == index).map(|(_, value)| value)
     }
 
@@ -218,23 +342,7 @@ fn dropped(index: &Registered) -> Write {
     garbage(&entries(index.id), end_of(&entries(index.id)))
 }
 
-/// An index, if it can answer a query. `expected` is the caller's function, if its node has one.
-pub(crate) fn complete<'a>(
-    leader: &Leader,
-    state: &'a State,
-    (kind, name): (&str, &str),
-    expected: Option<Fingerprint>,
-) -> Option<&'a Index> {
-    let index = state.indexes.get(kind, name).filter(|index| index.is_built())?;
-    let is_right = match leader.node.kind(kind).is_ok_and(|kind| kind.indexes().contains(&name)) {
-        true => index.is_confirmed,
-        // This leader has no function to compare the entries with.
-        false => expected.is_none() || expected == index.fingerprint,
-    };
-    is_right.then_some(index)
-}
-
-/// A page of an index. The caller retries until the index is [`complete`].
+/// A page of an index. The caller retries until the index is complete.
 pub(crate) fn page(
     leader: &Leader,
     (state, cached): (&State, &Cached<'_>),
@@ -243,7 +351,7 @@ pub(crate) fn page(
     span: &Span,
     limit: usize,
 ) -> Result<Found, Unread> {
-    let Some(index) = complete(leader, state, (kind, name), expected) else {
+    let Some(index) = state.indexes.complete(&leader.node, (kind, name), expected) else {
         let cause = Error::IndexIncomplete { kind: kind.to_owned(), index: name.to_owned() };
         return Ok(Found::Now(Reply::Retry { leader: None, cause }));
     };
@@ -258,11 +366,9 @@ pub(crate) fn page(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::format::registers::Register;
-    use crate::kind::{AnyKind, Kind};
+    use crate::kind::Kind;
     use crate::leader::testing::{key_in, with_leader};
 
     #[test]
@@ -282,8 +388,8 @@ mod tests {
                 .insert("orders".to_owned(), names.clone().map(|name| (name, index.clone())).into());
 
             let values = names.map(|name| (name, BTreeSet::new())).into();
-            let planned = plan(state, (&key_in(leader, 0, "orders"), &Entries::default()), &values);
-            let writes = apply(leader, state, "orders", planned);
+            let planned = state.indexes.plan((&key_in(leader, 0, "orders"), &Entries::default()), &values);
+            let writes = state.indexes.apply(&leader.node, "orders", planned);
             assert_eq!(writes, [(registration("orders", "other"), Some(encode(&registered)))]);
         });
     }

@@ -32,7 +32,7 @@ pub(crate) struct Backups {
     held: Vec<Release>,
 }
 
-struct Backup {
+pub(crate) struct Backup {
     id: u64,
     is_paused: bool,
     is_pinned: bool,
@@ -40,6 +40,25 @@ struct Backup {
     holds: bool,
     /// When the backup is abandoned, unless its next step arrives before.
     deadline: Instant,
+}
+
+impl Backup {
+    pub(crate) fn is_pinned(&self) -> bool {
+        self.is_pinned
+    }
+
+    /// Its snapshot is taken now, and replies wait from here on.
+    pub(crate) fn pin(&mut self) {
+        self.is_pinned = true;
+        self.holds = true;
+    }
+
+    /// Lets messages and replies pass again.
+    pub(crate) fn resume(&mut self) {
+        self.is_paused = false;
+        self.holds = false;
+        self.deadline = Instant::now() + IDLE_MAX;
+    }
 }
 
 impl Backups {
@@ -50,7 +69,7 @@ impl Backups {
     }
 
     /// Takes the releases of a commit, and returns those that may run now, in their order.
-    pub(super) fn pass(&mut self, releases: Vec<Release>) -> Vec<Release> {
+    pub(crate) fn pass(&mut self, releases: Vec<Release>) -> Vec<Release> {
         if self.running.iter().any(|backup| backup.holds) {
             self.held.extend(releases);
             self.held.extract_if(.., |release| matches!(release, Release::BackupStep(..))).collect()
@@ -61,17 +80,17 @@ impl Backups {
         }
     }
 
-    pub(super) fn take_held(&mut self) -> Vec<Release> {
+    pub(crate) fn take_held(&mut self) -> Vec<Release> {
         std::mem::take(&mut self.held)
     }
 
-    fn find(&mut self, id: u64) -> Option<&mut Backup> {
+    pub(crate) fn find(&mut self, id: u64) -> Option<&mut Backup> {
         self.expire();
         self.running.iter_mut().find(|backup| backup.id == id)
     }
 
     /// If too many run, the one that has been silent longest fails.
-    fn begin(&mut self, id: u64) {
+    pub(crate) fn begin(&mut self, id: u64) {
         self.running.sort_by_key(|backup| Reverse(backup.deadline));
         self.running.truncate(BACKUPS_MAX - 1);
         self.running.push(Backup {
@@ -85,6 +104,15 @@ impl Backups {
 
     fn expire(&mut self) {
         self.running.retain(|backup| backup.deadline > Instant::now());
+    }
+
+    pub(crate) fn close(&mut self, id: u64) {
+        self.running.retain(|backup| backup.id != id);
+    }
+
+    /// Fails a backup that still holds replies back.
+    pub(crate) fn fail_if_holding(&mut self, id: u64) {
+        self.running.retain(|backup| backup.id != id || !backup.holds);
     }
 }
 
@@ -116,19 +144,17 @@ fn take_step(leader: &Arc<Leader>, id: u64, step: &BackupStep, responder: Respon
     }
     match (step, state.backups.find(id)) {
         (BackupStep::Close, _) => {
-            state.backups.running.retain(|backup| backup.id != id);
+            state.backups.close(id);
             keep(leader, id, false);
         }
         (_, None) => return Reply::Failed(Error::unavailable(INTERRUPTED)).send(responder),
-        (BackupStep::Open | BackupStep::OpenAndHold, Some(backup)) if !backup.is_pinned => {
-            backup.is_pinned = true;
-            backup.holds = true;
+        (BackupStep::Open | BackupStep::OpenAndHold, Some(backup)) if !backup.is_pinned() => {
+            backup.pin();
             leader.spawn(limit_hold(Arc::clone(leader), id));
             state.gate.pin(id);
         }
         (BackupStep::Resume, Some(backup)) => {
-            (backup.is_paused, backup.deadline) = (false, Instant::now() + IDLE_MAX);
-            backup.holds = false;
+            backup.resume();
             keep(leader, id, true);
         }
         _ => {}
@@ -140,7 +166,7 @@ fn take_step(leader: &Arc<Leader>, id: u64, step: &BackupStep, responder: Respon
 /// Fails a backup whose reader, or another shard, keeps the callers of this one waiting.
 async fn limit_hold(leader: Arc<Leader>, id: u64) -> Result<(), Broken> {
     tokio::time::sleep(HOLD_MAX).await;
-    leader.state().backups.running.retain(|backup| backup.id != id || !backup.holds);
+    leader.state().backups.fail_if_holding(id);
     // Any commit passes what was held.
     leader.write(Vec::new()).await;
     Ok(())

@@ -10,7 +10,6 @@ use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::end_of;
 use crate::format::rows::turns::{parse_state, state as state_row};
 use crate::format::wire::Reply;
-use crate::indexes;
 use crate::leader::Leader;
 
 /// Answers with the catalog of one shard.
@@ -20,7 +19,7 @@ pub(crate) async fn answer(leader: Arc<Leader>, responder: Responder) -> Result<
         let declared = leader.node.kind(name).ok();
         let declared = declared.iter().flat_map(|kind| kind.indexes()).map(|name| (name.to_owned(), false));
         let state = leader.state();
-        let is_complete = |index: &str| indexes::complete(&leader, &state, (name, index), None).is_some();
+        let is_complete = |index: &str| state.indexes.complete(&leader.node, (name, index), None).is_some();
         let stored = state.indexes.of_kind(name).map(|(index, _)| (index.clone(), is_complete(index)));
         let indexes = std::collections::BTreeMap::from_iter(declared.chain(stored));
         let indexes =
@@ -38,7 +37,7 @@ pub(crate) async fn answer(leader: Arc<Leader>, responder: Responder) -> Result<
         }
     }
     let mut state = leader.state();
-    let catalog = Catalog { kinds, streams: state.streams.infos(&leader) };
+    let catalog = Catalog { kinds, streams: state.streams.infos(&leader.node) };
     leader.reply(&mut state, responder, Reply::done(&catalog));
     Ok(())
 }

@@ -162,7 +162,9 @@ fn judge(leader: &Leader, state: &State, cached: &Cached<'_>, row: &Bytes) -> Re
     }
     let mut removals = vec![(row.clone(), None)];
     if let Some(key) = key {
-        removals.extend(garbage::may_have_rows(cached, &key)?.then(|| garbage::of_key(state, &key)));
+        removals.extend(
+            garbage::may_have_rows(cached, &key)?.then(|| garbage::discard_collections(&state.gate, &key)),
+        );
         let record = TurnRecord { writes: removals, fate: StateFate::Deleted, ..TurnRecord::default() };
         let replaced = record.read_replaced(state, cached, &key)?;
         return Ok(Fate::Idle(key, Box::new(record), replaced));

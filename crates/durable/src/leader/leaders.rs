@@ -98,8 +98,8 @@ impl Leaders {
             status.counts.garbage_collections += state.garbage.len() as u64;
             status.problems.extend(state.outbox.full_inboxes());
             status.problems.extend(state.unreadable.problems().chain(state.indexes.problems()));
-            state.streams.problems(&leader).into_iter().for_each(|problem| status.add_once(problem));
-            catalog::add_streams(&mut status.streams, state.streams.infos(&leader));
+            state.streams.problems(&leader.node).into_iter().for_each(|problem| status.add_once(problem));
+            catalog::add_streams(&mut status.streams, state.streams.infos(&leader.node));
         }
     }
 }

@@ -93,7 +93,7 @@ pub(crate) fn admit(leader: &Arc<Leader>, job: Job) {
     match job.call.identity {
         Identity::Part { is_retry: true, .. } => return Reply::done(&Ran::Unknown).send(job.responder),
         // Nobody would ever decide it, unless a split has just made that shard.
-        Identity::Part { attempt, .. } if !leader.shards().contains(attempt.home) => {
+        Identity::Part { attempt, .. } if !leader.view().shards().contains(attempt.home) => {
             let cause = Error::invalid("the transaction's home is no shard");
             return Reply::Retry { leader: None, cause }.send(job.responder);
         }

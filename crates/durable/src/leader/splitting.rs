@@ -128,7 +128,7 @@ pub(super) async fn duties_done(leader: &Leader) -> Result<(), Broken> {
     let prepared = leader.state().locks.all_prepared();
     let next_number = leader.state().gate.numbers().load(Ordering::Relaxed);
     locks::await_free(leader, prepared).await;
-    for target in leader.shards().routes() {
+    for target in leader.view().shards().routes() {
         let mut span = Span::new(outbox(target.shard, 0), outbox(target.shard, next_number));
         while !span.is_empty() && leader.state().gate.counters.outbox_bytes > 0 {
             let reading = leader.state().gate.read(span.clone(), 1);

@@ -21,7 +21,7 @@ impl Leader {
         if self.version()? < TERMS_VERSION {
             return Ok(Witnessed { is_lost: false, term: None });
         }
-        let own = self.term_id();
+        let own = self.view().term_id();
         self.store_term(own);
         let is_lost = match seen.filter(|seen| *seen != own) {
             Some(seen) => {
@@ -33,15 +33,6 @@ impl Leader {
             host::reached("a reader has seen writes that are lost");
         }
         Ok(Witnessed { is_lost, term: Some(own) })
-    }
-
-    /// The serial number of a new event. The term is part of it, because a store that was put back gives out its numbers again.
-    pub(crate) fn event_serial(&self, number: u64) -> u64 {
-        number.wrapping_add(u64::from(self.term_id().0) << 32)
-    }
-
-    fn term_id(&self) -> TermId {
-        *self.term_id.get_or_init(|| TermId(u32::try_from(host::random() >> 32).expect("it has 32 bits")))
     }
 
     fn store_term(&self, id: TermId) {

@@ -22,7 +22,6 @@ use netkernel::host::{self, Limit};
 use shards::rows::Span;
 use shards::{Broken, Rule};
 
-use super::outbox;
 use crate::error::Error;
 use crate::format::rows::reminders::{Scheduled, due, parse_scheduled, reschedule, scheduled};
 use crate::format::rows::{self, Write};
@@ -45,6 +44,31 @@ impl WaitingCalls {
         let (row, (callee, _)) = self.calls.range(scheduled(key)..).next()?;
         (callee == key).then_some(row)
     }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.calls.len() >= WAITING_MAX
+    }
+
+    pub(crate) fn contains(&self, row: &Bytes) -> bool {
+        self.calls.contains_key(row)
+    }
+
+    pub(crate) fn add(&mut self, (from, ticket): (Key, u64), row: Bytes, to: Key, bytes: usize) {
+        self.rows.insert((from, ticket), row.clone());
+        self.calls.insert(row, (to, bytes));
+    }
+
+    /// Takes a call for its turn. Returns false if it was withdrawn.
+    pub(crate) fn begin(&mut self, ask: &Ask, row: &Bytes) -> bool {
+        self.rows.remove(&(ask.from.clone(), ask.ticket));
+        self.calls.remove(row).is_some()
+    }
+
+    /// Takes a call that has not begun, and returns its row, its key and its size.
+    pub(crate) fn withdraw(&mut self, from: &Key, ticket: u64) -> Option<(Bytes, (Key, usize))> {
+        let row = self.rows.remove(&(from.clone(), ticket))?;
+        self.calls.remove_entry(&row)
+    }
 }
 
 /// Changes of inboxes, and the answers that commit with them. Make and submit them under one lock.
@@ -64,19 +88,16 @@ impl InboxChanges {
             state.inboxes.enqueue(&state.gate, &mut self.writes, &to, message);
             return;
         };
-        if state.waiting_calls.calls.len() >= WAITING_MAX {
+        if state.waiting_calls.is_full() {
             return self.reject(from, ticket, Error::Overloaded);
         }
         let bytes = message.body.len();
         let row = state.inboxes.enqueue(&state.gate, &mut self.writes, &to, message);
-        state.waiting_calls.rows.insert((from, ticket), row.clone());
-        state.waiting_calls.calls.insert(row, (to, bytes));
+        state.waiting_calls.add((from, ticket), row, to, bytes);
     }
 
     fn withdraw(&mut self, state: &mut State, Withdraw { from, ticket, replaces_call }: Withdraw) {
-        let WaitingCalls { rows, calls } = &mut state.waiting_calls;
-        let waiting = rows.remove(&(from.clone(), ticket)).and_then(|row| calls.remove_entry(&row));
-        match waiting {
+        match state.waiting_calls.withdraw(&from, ticket) {
             Some((row, (key, bytes))) => self.remove(state, &key, row, bytes),
             None if replaces_call => {}
             None => return host::reached("a withdrawal comes too late"),
@@ -96,8 +117,8 @@ impl InboxChanges {
     }
 
     pub(super) fn submit(mut self, leader: &Leader, state: &mut State, mut releases: Vec<Release>) {
-        let outgoing = outbox::number(leader, state, &self.answers);
-        let (writes, forwards) = outbox::send(state, outgoing);
+        let outgoing = state.outbox.number(leader.view(), &state.gate, &self.answers);
+        let (writes, forwards) = state.outbox.send(&mut state.gate, outgoing);
         self.writes.extend(writes);
         releases.extend(forwards);
         leader.submit(state, self.writes, releases);
@@ -108,16 +129,14 @@ impl InboxChanges {
 pub(crate) fn begin(leader: &Leader, item: &Item, ask: &Ask) -> bool {
     let waiting = &mut leader.state().waiting_calls;
     if !leader.term.keeps(Rule::WithdrawOnlyWaiting) {
-        return waiting.calls.contains_key(&item.row);
+        return waiting.contains(&item.row);
     }
-    waiting.rows.remove(&(ask.from.clone(), ask.ticket));
-    waiting.calls.remove(&item.row).is_some()
+    waiting.begin(ask, &item.row)
 }
 
 /// Whether the next item of a key is a call or withdrawal that must get no turn.
 pub(crate) fn is_stale(leader: &Leader, item: &Item) -> bool {
-    is_call_or_withdrawal(&item.scheduled.message)
-        && !leader.state().waiting_calls.calls.contains_key(&item.row)
+    is_call_or_withdrawal(&item.scheduled.message) && !leader.state().waiting_calls.contains(&item.row)
 }
 
 /// A withdrawal is in an inbox only after a restore, which puts the messages of the outboxes there.

@@ -34,7 +34,7 @@ impl Undelivered {
     }
 
     /// The last inherited message has a lower number than the bound. So a new leader's first message takes the outbox too.
-    fn may_have(&self, from: &Key, to: &Key, delivered_below: u64) -> bool {
+    pub(super) fn may_have(&self, from: &Key, to: &Key, delivered_below: u64) -> bool {
         delivered_below < self.inherited_below
             || self.last.get(&bucket(from, to)).is_some_and(|number| *number >= delivered_below)
     }
@@ -47,9 +47,9 @@ pub(super) fn try_store(
     (from, Message { to, message }): (&Key, &Message),
     (writes, releases): (&mut Vec<Write>, &mut Vec<Release>),
 ) -> bool {
-    if state.outbox.own.may_have(from, to, state.outbox.delivered_below(leader.term.shard))
+    if state.outbox.may_have_own(leader.term.shard, from, to)
         || state.mailboxes.is_full()
-        || !inbox::has_known_room(leader, state, to)
+        || !state.inboxes.has_known_room(&state.gate, to, leader.node.inbox_limit(to))
     {
         return false;
     }

@@ -13,6 +13,7 @@ use crate::format::rows::{Row, Write, turns};
 use crate::format::wire::{Changes, Cursor, Reply, TURN_BYTES_MAX};
 use crate::leader::Leader;
 
+/// The committed changes of registers since the first watcher, up to a limit.
 pub(crate) struct Feed {
     /// Random, so that a cursor of another leader shows as a gap.
     id: u64,
@@ -25,7 +26,7 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { id: host::random(), first: 0, changes: VecDeque::new(), bytes: 0, watchers: Arc::default() }
     }
 
@@ -40,7 +41,7 @@ impl Feed {
         }
     }
 
-    fn since(&self, prefix: &[u8], cursor: Option<Cursor>) -> Changes {
+    pub(crate) fn since(&self, prefix: &[u8], cursor: Option<Cursor>) -> Changes {
         let end = Cursor { feed: self.id, next: self.first + self.changes.len() as u64 };
         let is_known =
             |cursor: &Cursor| cursor.feed == self.id && (self.first..=end.next).contains(&cursor.next);
@@ -60,6 +61,11 @@ impl Feed {
         }
         Changes { cursor, has_gap: false, rows: found }
     }
+
+    /// A waiting watcher holds this, so its count is their number.
+    pub(crate) fn watcher(&self) -> Arc<()> {
+        Arc::clone(&self.watchers)
+    }
 }
 
 /// Whether a write changes a register.
@@ -76,7 +82,7 @@ pub(crate) fn changes(leader: &Arc<Leader>, prefix: &str, cursor: Option<Cursor>
     let prefix = turns::state(prefix);
     let mut state = leader.state();
     let feed = state.feed.get_or_insert_with(Feed::new);
-    let (found, watcher) = (feed.since(&prefix, cursor), Arc::clone(&feed.watchers));
+    let (found, watcher) = (feed.since(&prefix, cursor), feed.watcher());
     if found.has_gap {
         // Through the gate: a deposed leader's cursor would hide the changes of the new one.
         return leader.reply(&mut state, responder, Reply::done(&found));

@@ -18,7 +18,7 @@ use crate::format::rows::{self, Row, Write};
 use crate::leader::mailbox::{Advance, Room};
 use crate::leader::{Cached, Leader, Release, State};
 
-pub(super) struct Corrections {
+pub(crate) struct Corrections {
     /// Within a second of the latest time from which a delay was counted, among the items without a fallback.
     latest_set_ms: u64,
     /// Where the running search for such items continues.
@@ -42,7 +42,7 @@ impl Corrections {
     }
 
     /// Where to search next. It begins a search if the clock has gone back.
-    fn next_search(&mut self, now: Time) -> Option<Bytes> {
+    pub(crate) fn next_search(&mut self, now: Time) -> Option<Bytes> {
         let is_rested = self.searched.is_none_or(|searched| searched.elapsed() >= CLOCK_CHECK);
         if self.search.is_none() && is_rested && is_ahead(self.latest_set_ms, now) {
             // The search skips the items that are due. They may not have run when the clock goes back again.
@@ -52,13 +52,50 @@ impl Corrections {
     }
 
     /// Notes that a due time was counted from `set_ms`, and returns the write that stores this, at most once a second.
-    pub(super) fn counted_from(&mut self, set_ms: u64) -> Option<Write> {
+    pub(crate) fn counted_from(&mut self, set_ms: u64) -> Option<Write> {
         self.remaining_ms = self.remaining_ms.max(set_ms);
         if set_ms <= self.latest_set_ms.saturating_add(1_000) {
             return None;
         }
         self.latest_set_ms = set_ms;
         Some((LATEST_SET, Some(encode(&set_ms))))
+    }
+
+    /// The search leaves an item without a fallback, whose delay was counted from `set_ms`.
+    pub(crate) fn pass_over(&mut self, set_ms: u64) {
+        self.remaining_ms = self.remaining_ms.max(set_ms);
+    }
+
+    /// The search has read a page. After the last, it returns the write that stores its result.
+    pub(crate) fn end_page(&mut self, next: Option<Bytes>) -> Option<Write> {
+        self.search = next;
+        self.searched = Some(Instant::now());
+        if self.search.is_some() {
+            return None;
+        }
+        self.latest_set_ms = self.remaining_ms;
+        Some((LATEST_SET, Some(encode(&self.latest_set_ms))))
+    }
+
+    /// A fallback was added for this shard time.
+    pub(crate) fn expect_fallback(&mut self, time_ms: u64) {
+        self.next_ms = self.next_ms.min(time_ms);
+    }
+
+    pub(crate) fn set_first_fallback(&mut self, time_ms: Option<u64>) {
+        self.next_ms = time_ms.unwrap_or(u64::MAX);
+    }
+
+    pub(crate) fn may_have_fallback_by(&self, time_ms: u64) -> bool {
+        self.next_ms <= time_ms
+    }
+
+    /// The time until the next step. `None` if only the clock can cause one.
+    pub(crate) fn pause(&self, time_ms: u64) -> Option<Duration> {
+        if self.search.is_some() {
+            return Some(Duration::ZERO);
+        }
+        (self.next_ms < u64::MAX).then(|| Duration::from_millis(self.next_ms.saturating_sub(time_ms)))
     }
 }
 
@@ -67,9 +104,7 @@ pub(super) async fn correct(leader: &Arc<Leader>) -> Result<Option<Duration>, Br
     search(leader, leader.term.clock.now()).await?;
     fire(leader).await?;
     let state = leader.state();
-    let (Corrections { search, next_ms, .. }, time_ms) = (&state.timers.corrections, state.gate.time_ms());
-    let pause_ms = if search.is_some() { 0 } else { next_ms.saturating_sub(time_ms) };
-    Ok((search.is_some() || *next_ms < u64::MAX).then(|| Duration::from_millis(pause_ms)))
+    Ok(state.timers.corrections.pause(state.gate.time_ms()))
 }
 
 fn is_ahead(set_ms: u64, now: Time) -> bool {
@@ -96,23 +131,19 @@ async fn search(leader: &Leader, now: Time) -> Result<(), Broken> {
         let state = &mut *state;
         let corrections = &mut state.timers.corrections;
         let Some(item) = item else {
-            corrections.remaining_ms = corrections.remaining_ms.max(set_ms);
+            corrections.pass_over(set_ms);
             continue;
         };
         let mut writes = vec![(index, Some(Bytes::new()))];
         if let Some((wait_ms, entry)) = plan(&item, set_ms, now) {
             let time_ms = state.gate.time_ms().saturating_add(wait_ms);
-            corrections.next_ms = corrections.next_ms.min(time_ms);
+            corrections.expect_fallback(time_ms);
             writes.push((fallback(time_ms, &row), Some(encode(&entry))));
         }
         leader.submit(state, writes, []);
     }
     let mut state = leader.state();
-    let corrections = &mut state.timers.corrections;
-    (corrections.search, corrections.searched) = (page.next, Some(Instant::now()));
-    if corrections.search.is_none() {
-        corrections.latest_set_ms = corrections.remaining_ms;
-        let write = (LATEST_SET, Some(encode(&corrections.latest_set_ms)));
+    if let Some(write) = state.timers.corrections.end_page(page.next) {
         leader.submit(&mut state, vec![write], []);
     }
     Ok(())
@@ -139,7 +170,7 @@ fn plan(item: &Scheduled, set_ms: u64, now: Time) -> Option<(u64, Fallback)> {
 async fn fire(leader: &Arc<Leader>) -> Result<(), Broken> {
     let health = &leader.term.health;
     let time_ms = leader.state().gate.time_ms();
-    if time_ms < leader.state().timers.corrections.next_ms {
+    if !leader.state().timers.corrections.may_have_fallback_by(time_ms) {
         return Ok(());
     }
     let end = rows::end_of(Row::Fallback.prefix());
@@ -167,7 +198,7 @@ async fn fire(leader: &Arc<Leader>) -> Result<(), Broken> {
     }
     let next = leader.first(first, &end).await?;
     let next = next.map(|(index, _)| health.parsed(rows::parse_index(&index))).transpose()?;
-    leader.state().timers.corrections.next_ms = next.map_or(u64::MAX, |(next_ms, _)| next_ms);
+    leader.state().timers.corrections.set_first_fallback(next.map(|(next_ms, _)| next_ms));
     Ok(())
 }
 

@@ -17,8 +17,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use keyed::Key;
 use shards::{Broken, Gate, Leadership, encode};
+use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
-use tokio::sync::oneshot::{self};
 
 use super::failing;
 use super::items::{Item, Items};
@@ -54,8 +54,7 @@ impl Takeover {
 }
 
 /// This leader's marks by their row, each with the processes that had ended before.
-#[derive(Default)]
-pub(crate) struct Marks(BTreeMap<Bytes, Vec<Process>>);
+pub(crate) type Marks = BTreeMap<Bytes, Vec<Process>>;
 
 /// Watches the items of one key.
 pub(crate) struct Watch {
@@ -100,7 +99,7 @@ impl Watch {
         let leader = Arc::clone(&self.leader);
         let may_be_held = item.name.is_some() || item.scheduled.failures > 0;
         let crashes = if may_be_held {
-            leader.read(|cached| failing::trouble(&leader, cached, &item.row)).await?.crashes
+            leader.read(|cached| failing::trouble(&leader.term, cached, &item.row)).await?.crashes
         } else {
             0
         };
@@ -153,7 +152,8 @@ impl Watch {
         if let Some(marked) = item.filter(|_| running_on.is_some_and(|process| ended.contains(&process)))
             && let Some(item) = items.read(marked).await?
         {
-            let before = leader.read(|cached| failing::trouble(leader, cached, &item.row)).await?.crashes;
+            let before =
+                leader.read(|cached| failing::trouble(&leader.term, cached, &item.row)).await?.crashes;
             if before > 0 || ended.len() >= CRASHES_MAX as usize {
                 leader.submit(&mut leader.state(), vec![(row, None)], []);
                 return Ok(Some(Verdict::Hold(Box::new(item), before.saturating_add(1).max(CRASHES_MAX))));
@@ -174,7 +174,7 @@ impl Watch {
 
     fn submit_mark(&self, ended: Vec<Process>, item: Option<&Item>, committed: oneshot::Sender<()>) {
         let (row, me, mut state) = (mark(&self.key), self.leader.node.net().local(), self.leader.state());
-        state.marks.0.insert(row.clone(), ended.clone());
+        state.marks.insert(row.clone(), ended.clone());
         let mark = Mark {
             running_on: Some((me.id, me.incarnation.0)),
             item: item.map(|item| item.row.clone()),
@@ -201,7 +201,7 @@ impl Watch {
             Phase::Marked | Phase::Suspected { queued: None, .. } => {}
         }
         let (mut state, row) = (self.leader.state(), mark(&self.key));
-        state.marks.0.remove(&row);
+        state.marks.remove(&row);
         self.leader.submit(&mut state, vec![(row, None)], []);
         self.phase = Phase::Off;
     }
@@ -231,7 +231,7 @@ pub(crate) fn remove_marks(leader: &Leader) -> Option<oneshot::Receiver<()>> {
     let without_me = |(row, ended): (Bytes, Vec<Process>)| {
         (row, (!ended.is_empty()).then(|| encode(&Mark { running_on: None, item: None, ended })))
     };
-    let writes = Vec::from_iter(std::mem::take(&mut state.marks.0).into_iter().map(without_me));
+    let writes = Vec::from_iter(std::mem::take(&mut state.marks).into_iter().map(without_me));
     (!writes.is_empty()).then(|| {
         leader.submit(&mut state, writes, [Release::Signal(removed)]);
         committed

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use keyed::Key;
 use netkernel::Responder;
 use netkernel::host::Limit;
-use shards::{Broken, Unread};
+use shards::{Broken, Leadership, Unread};
 
 use super::timers::BUSY_PAUSE;
 use super::{Retry, crashes};
@@ -88,11 +88,11 @@ impl Failure {
 pub(crate) struct Failures {
     known: BTreeMap<Bytes, Failing>,
     /// Where the next reading of the index begins.
-    next: Option<Bytes>,
+    pub(crate) next: Option<Bytes>,
 }
 
 impl Failures {
-    pub(super) fn record(&mut self, row: &Bytes, item: &Scheduled) {
+    pub(crate) fn record(&mut self, row: &Bytes, item: &Scheduled) {
         let Some((key, name)) = parse_scheduled(row) else { return };
         // Many failures of one kind must not hide those of another.
         let of_kind =
@@ -120,9 +120,9 @@ impl Failures {
 }
 
 /// What the index says of the item in `row`.
-pub(crate) fn trouble(leader: &Leader, cached: &Cached<'_>, row: &[u8]) -> Result<Trouble, Unread> {
+pub(crate) fn trouble(term: &Leadership, cached: &Cached<'_>, row: &[u8]) -> Result<Trouble, Unread> {
     let value = cached.bytes(&failing(row))?.filter(|value| !value.is_empty());
-    Ok(value.map(|value| leader.term.health.decode(&value)).transpose()?.unwrap_or_default())
+    Ok(value.map(|value| term.health.decode(&value)).transpose()?.unwrap_or_default())
 }
 
 fn read_item(
@@ -131,7 +131,7 @@ fn read_item(
     row: &[u8],
 ) -> Result<Option<(Scheduled, Trouble)>, Unread> {
     let Some(item) = cached.get(row)? else { return Ok(None) };
-    Ok(Some((item, trouble(leader, cached, row)?)))
+    Ok(Some((item, trouble(&leader.term, cached, row)?)))
 }
 
 /// The rows of the items in one page of the index, and where the next page begins.

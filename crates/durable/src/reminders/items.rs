@@ -376,7 +376,7 @@ impl Items {
         let is_set_aside =
             retry.sets_aside(failures) && failure.is_own_fault() && self.can_set_aside(item).await?;
         let (mut state, before) =
-            leader.lock_with(|_, cached| failing::trouble(&leader, cached, &item.row)).await?;
+            leader.lock_with(|_, cached| failing::trouble(&leader.term, cached, &item.row)).await?;
         let (mut plan, mut row) = (Plan::default(), item.row.clone());
         if is_set_aside {
             (new.due_ms, new.set_ms) = (NEVER_MS, None);

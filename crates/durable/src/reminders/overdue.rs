@@ -16,7 +16,7 @@ use crate::status::{DueItem, Problem, REPORTED_MAX};
 
 /// Some of the overdue items of one shard, each with the moment at which it was first seen due.
 #[derive(Default)]
-pub(crate) struct Overdue(Vec<(DueItem, Instant)>);
+pub(crate) struct Overdue(pub(crate) Vec<(DueItem, Instant)>);
 
 impl Overdue {
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {

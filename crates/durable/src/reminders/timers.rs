@@ -26,7 +26,7 @@ pub(crate) struct Timers {
     wakes_ms: u64,
     /// A reminder is due before then.
     alarm: Arc<Notify>,
-    pub(super) corrections: Corrections,
+    pub(crate) corrections: Corrections,
 }
 
 impl Timers {
@@ -48,10 +48,50 @@ impl Timers {
             self.alarm.notify_one();
         }
     }
+
+    pub(crate) fn alarm(&self) -> Arc<Notify> {
+        Arc::clone(&self.alarm)
+    }
+
+    /// The first row of the index that is neither woken nor skipped.
+    pub(crate) fn position(&self) -> &Bytes {
+        &self.from
+    }
+
+    pub(crate) fn continue_at(&mut self, row: Bytes) {
+        self.from = row;
+    }
+
+    /// All that is due has been woken or skipped. Only an item that is due before `next_ms` sets off the alarm.
+    pub(crate) fn sleep_at(&mut self, row: Bytes, next_ms: Option<u64>) {
+        self.from = row;
+        self.wakes_ms = next_ms.unwrap_or(u64::MAX);
+    }
+
+    /// Passes over a row whose kind is stalled.
+    pub(crate) fn skip(&mut self, key: Key, row: Bytes) {
+        let (_, first) = self.skipped.entry(key.kind().to_owned()).or_insert((key, row.clone()));
+        *first = row.min(first.clone());
+    }
+
+    pub(crate) fn has_skipped(&self) -> bool {
+        !self.skipped.is_empty()
+    }
+
+    /// Goes back to the rows of the kinds that have room again.
+    pub(crate) fn return_to_skipped(&mut self, is_stalled: impl Fn(&Key) -> bool) {
+        self.skipped.retain(|_, (key, row)| {
+            let is_stalled = is_stalled(key);
+            if !is_stalled {
+                self.from = self.from.clone().min(row.clone());
+            }
+            is_stalled
+        });
+    }
 }
 
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
-    let alarm = Arc::clone(&leader.state().timers.alarm);
+    let alarm = leader.state().timers.alarm();
     loop {
         leader.room().await;
         let pause = step(&leader).await?;
@@ -68,20 +108,12 @@ async fn step(leader: &Arc<Leader>) -> Result<Option<Duration>, Broken> {
     let corrected = clock::correct(leader).await?;
     return_to_skipped(&mut leader.state());
     let woken = wake_due(leader).await?;
-    let pauses = [woken, corrected, (!leader.state().timers.skipped.is_empty()).then_some(STALLED_PAUSE)];
+    let pauses = [woken, corrected, leader.state().timers.has_skipped().then_some(STALLED_PAUSE)];
     Ok(pauses.into_iter().flatten().min().map(|pause| pause.min(CLOCK_CHECK)))
 }
 
-/// Goes back to the rows of the kinds that have room again.
-fn return_to_skipped(state: &mut State) {
-    let Timers { from, skipped, .. } = &mut state.timers;
-    skipped.retain(|_, (key, row)| {
-        let is_stalled = state.mailboxes.room_to_remind(key) == Room::Stalled;
-        if !is_stalled {
-            *from = from.clone().min(row.clone());
-        }
-        is_stalled
-    });
+fn return_to_skipped(State { timers, mailboxes, .. }: &mut State) {
+    timers.return_to_skipped(|key| mailboxes.room_to_remind(key) == Room::Stalled);
 }
 
 async fn wake_due(leader: &Arc<Leader>) -> Result<Option<Duration>, Broken> {
@@ -89,7 +121,7 @@ async fn wake_due(leader: &Arc<Leader>) -> Result<Option<Duration>, Broken> {
     let read = |state: &State, cached: &Cached<'_>| {
         let now_ms = leader.term.clock.now().earliest_ms;
         let future = due(now_ms.saturating_add(1), &[]);
-        let page = cached.scan(&state.timers.from, &future, PAGE_ROWS.get())?;
+        let page = cached.scan(state.timers.position(), &future, PAGE_ROWS.get())?;
         let next = if page.next.is_none() {
             cached.first(future.clone(), &rows::end_of(Row::Due.prefix()))?
         } else {
@@ -104,23 +136,19 @@ async fn wake_due(leader: &Arc<Leader>) -> Result<Option<Duration>, Broken> {
         match state.mailboxes.room_to_remind(&key) {
             Room::Free => state.mailboxes.remind(leader, &key, now_ms),
             Room::Soon => {
-                state.timers.from = row;
+                state.timers.continue_at(row);
                 return Ok(Some(BUSY_PAUSE));
             }
-            Room::Stalled => {
-                let (_, first) =
-                    state.timers.skipped.entry(key.kind().to_owned()).or_insert((key, row.clone()));
-                *first = row.min(first.clone());
-            }
+            Room::Stalled => state.timers.skip(key, row),
         }
     }
     if let Some(next) = page.next {
-        state.timers.from = next;
+        state.timers.continue_at(next);
         return Ok(Some(Duration::ZERO));
     }
     let next_ms =
         next.map(|(row, _)| health.parsed(rows::parse_index(&row))).transpose()?.map(|(due_ms, _)| due_ms);
-    (state.timers.from, state.timers.wakes_ms) = (future, next_ms.unwrap_or(u64::MAX));
+    state.timers.sleep_at(future, next_ms);
     Ok(next_ms.map(|next_ms| Duration::from_millis(next_ms - now_ms)))
 }
 

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use keyed::Key;
-use netkernel::{Responder, host};
+use netkernel::Responder;
 use shards::Broken;
 use shards::rows::Span;
 use tokio::sync::oneshot;
@@ -25,7 +25,7 @@ use crate::leader::{Cached, Leader, Release, State};
 
 /// How far a consumer is after a delivery.
 #[derive(Debug, Clone)]
-pub(super) enum Progress {
+pub(crate) enum Progress {
     Events { next: Place, missed: u64 },
     Scan(Scanned),
 }
@@ -42,9 +42,10 @@ pub(super) async fn run(
     let stops_at_gaps = Subject::of(&stream).is_some() && declared.stops_at_gaps(name);
     // The batches of events since the last page of a scan.
     let mut batches = 0;
+    let signals = leader.state().streams.signals();
     loop {
-        let changed = leader.stream_changed.notified();
-        if stops_at_gaps && stop_at_gap(&leader, (&stream, name)) {
+        let changed = signals.changed.notified();
+        if stops_at_gaps && leader.state().streams.stop_at_gap(&leader.node, (&stream, name)) {
             changed.await;
             continue;
         }
@@ -89,27 +90,6 @@ pub(super) async fn run(
             tokio::time::sleep(pause).await;
         }
     }
-}
-
-/// Whether the consumer of a feed has missed changes. `doctor` then says what to do.
-fn stop_at_gap(leader: &Leader, (stream, name): (&str, &str)) -> bool {
-    let mut state = leader.state();
-    let Some(live) = state.streams.0.get_mut(stream).filter(|live| live.head.has_gap(name)) else {
-        return false;
-    };
-    if let Some(waiting) = live.waiting.get_mut(name).filter(|waiting| !waiting.is_stopped) {
-        host::reached("a consumer stops at a gap");
-        let reason = format!(
-            "it has stopped, because it may have missed deletions: declare it as a `mirror` of the feed if it handles `complete`, \
-             or empty its copy and run `clusterluck durable rescan {stream} {name}`"
-        );
-        if let Some(suppressed) = leader.node.log_limit.admit("stopped consumer", Instant::now()) {
-            tracing::warn!(stream, consumer = name, reason, suppressed, "a consumer of a feed has a gap");
-        }
-        waiting.is_stopped = true;
-        waiting.error = Some(reason);
-    }
-    true
 }
 
 /// The next part of a feed's scan, if one is due after this many batches of events.
@@ -205,7 +185,6 @@ async fn deliver(
     tokio::time::timeout(limit, contained).await.unwrap_or_else(timed_out)
 }
 
-/// Records the consumer's progress. The events that it has missed in a feed cause a scan, which `may_defer` until the running one has ended.
 fn advance(
     leader: &Leader,
     state: &mut State,
@@ -213,37 +192,9 @@ fn advance(
     progress: Progress,
     may_defer: bool,
 ) {
-    let live = state.streams.0.get_mut(stream).expect("a stream stays");
-    match progress {
-        Progress::Events { next, missed } => {
-            let consumer = live.head.consumers.get_mut(name).expect("a consumer that runs cannot be removed");
-            // An operator may have skipped an event meanwhile.
-            consumer.next = consumer.next.max(next);
-            consumer.missed = consumer.missed.saturating_add(missed);
-            let Some(feed) = live.head.feed.as_mut().filter(|_| missed > 0) else {
-                return live.moved(leader, name);
-            };
-            host::reached("a consumer of a feed falls into a gap");
-            if let Some(suppressed) = leader.node.log_limit.admit("gap", Instant::now()) {
-                tracing::warn!(
-                    stream,
-                    consumer = name,
-                    missed,
-                    suppressed,
-                    "a consumer has missed changes, and gets all keys again"
-                );
-            }
-            if may_defer {
-                feed.defer_scan(name);
-            } else {
-                feed.rescan(name);
-            }
-        }
-        Progress::Scan(scanned) => scanned.apply(live.head.feed_mut(), name),
+    if let Some(head) = state.streams.advance(&leader.node, (stream, name), progress, may_defer) {
+        store(leader, state, stream, head, Vec::new());
     }
-    live.waiting.remove(name);
-    let head = live.head.clone();
-    store(leader, state, stream, head, Vec::new());
 }
 
 fn note_failure(
@@ -268,10 +219,7 @@ fn note_failure(
             "a consumer of a stream failed, and is retried"
         );
     }
-    let mut state = leader.state();
-    if let Some(waiting) = state.streams.0.get_mut(stream).and_then(|live| live.waiting.get_mut(name)) {
-        (waiting.error, waiting.rejected) = (Some(error), rejected);
-    }
+    leader.state().streams.note_failure((stream, name), error, rejected);
 }
 
 /// Moves a consumer past its next event, if that has this id. In a scan the key decides, because each attempt has another version.
@@ -290,8 +238,7 @@ pub(crate) async fn skip_event(
     let (mut state, next) = leader.lock_with(read_next).await?;
     let state = &mut *state;
     let key = id.rsplit_once('#').and_then(|(key, _)| key.parse::<Key>().ok());
-    let waiting = state.streams.0.get(stream).and_then(|live| live.waiting.get(name));
-    let rejected = waiting.and_then(|waiting| waiting.rejected.clone());
+    let rejected = state.streams.rejected((stream, name));
     let progress = match rejected.filter(|(rejected, _)| Some(rejected) == key.as_ref()) {
         Some((_, progress)) => Some(progress),
         None => next.filter(|(_, stored)| Event::of(stored.clone()).id == id).map(|(number, stored)| {
@@ -301,9 +248,7 @@ pub(crate) async fn skip_event(
     let is_next = progress.is_some();
     if let Some(progress) = progress {
         tracing::warn!(stream, consumer = name, event = id, "an operator has skipped an event");
-        let live = state.streams.0.get_mut(stream).expect("it has a head");
-        let consumer = live.head.consumers.get_mut(name).expect("it has a next event");
-        consumer.missed = consumer.missed.saturating_add(1);
+        state.streams.note_skipped((stream, name));
         advance(&leader, state, (stream, name), progress, false);
         // The reply promises that it is stored.
         let head = state.streams.head(stream).cloned().expect("a stream stays");

@@ -11,11 +11,13 @@ use netkernel::Responder;
 use netkernel::host::{self, Limit};
 use shards::rows::Span;
 use shards::{Broken, Gate, Leadership};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Declared, WhenFull, consumer};
+use super::consumer::{self, Progress};
+use super::{Declared, WhenFull};
 use crate::catalog::StreamInfo;
-use crate::changes::{epochs, staging};
+use crate::changes::epochs;
 use crate::error::Error;
 use crate::format::rows::changes::Subject;
 use crate::format::rows::streams::{Consumer, Head, Place, StoredEvent, event, parse_event, parse_head};
@@ -23,34 +25,51 @@ use crate::format::rows::transactions::Emitted;
 use crate::format::rows::{self, Row, Write};
 use crate::format::wire::Reply;
 use crate::leader::clean_up::{self, Chore};
-use crate::leader::{Leader, Release, State};
+use crate::leader::{Leader, Release, ShardView, State};
+use crate::node::Node;
 use crate::status::Problem;
+use crate::turns::stored::Unreadable;
 
 /// The streams that a shard has events of, by name.
 #[derive(Default)]
-pub(crate) struct Streams(pub(super) BTreeMap<String, Live>);
+pub(crate) struct Streams {
+    live: BTreeMap<String, Live>,
+    signals: Arc<Signals>,
+}
 
-pub(super) struct Live {
-    pub(super) head: Head,
+#[derive(Default)]
+pub(crate) struct Signals {
+    /// A stream has new events, or one of its consumers has moved.
+    pub(crate) changed: Notify,
+    /// A consumer has moved, which is not stored yet. One task waits for that.
+    pub(crate) consumer_moved: Notify,
+    /// The scan of a feed's consumer may have another stage.
+    pub(crate) scan_changed: Notify,
+    /// A turn has left changes for the background.
+    pub(crate) has_backfill: Notify,
+}
+
+struct Live {
+    head: Head,
     /// The consumers that have something to handle.
-    pub(super) waiting: BTreeMap<String, Waiting>,
+    waiting: BTreeMap<String, Waiting>,
     /// The oldest event that a consumer needed when a turn was last refused.
     full_at: Option<Place>,
     /// A consumer has moved since the head was submitted.
     is_unsaved: bool,
 }
 
-pub(super) struct Waiting {
+struct Waiting {
     /// It has made no progress since.
     since: Instant,
-    pub(super) error: Option<String>,
+    error: Option<String>,
     /// It waits at a gap, for an operator or another build.
-    pub(super) is_stopped: bool,
+    is_stopped: bool,
     /// The key of a scan that it has rejected alone, and how far the scan is without it.
-    pub(super) rejected: Option<(Key, consumer::Progress)>,
+    rejected: Option<(Key, Progress)>,
 }
 
-/// The events of one turn. [`apply`] must follow when they are submitted.
+/// The events of one turn. [`Streams::apply`] must follow when they are submitted.
 #[derive(Default)]
 pub(crate) struct Planned {
     /// What the handler has emitted.
@@ -79,14 +98,13 @@ impl Live {
         self.head = head;
     }
 
-    /// Notes the progress of a consumer, whose position in the head has changed. [`save_positions`] stores it.
-    pub(super) fn moved(&mut self, leader: &Leader, consumer: &str) {
+    /// Notes the progress of a consumer, whose position in the head  has changed. A later write stores it.
+    fn moved(&mut self, consumer: &str) {
         self.waiting.remove(consumer);
         if self.head.has_work(consumer) {
             self.waiting.insert(consumer.to_owned(), Waiting::new());
         }
         self.is_unsaved = true;
-        leader.consumer_moved.notify_one();
     }
 }
 
@@ -101,14 +119,12 @@ impl Waiting {
 }
 
 impl Streams {
-    pub(crate) fn load(term: &Leadership, gate: &mut Gate<Release>) -> Result<Self, Broken> {
+    pub(crate) fn load(term: &Leadership, gate: &Gate<Release>) -> Result<Self, Broken> {
         let mut streams = Self::default();
         for (row, value) in rows::all(gate, Row::StreamHead.prefix())? {
             let name = term.health.parsed(parse_head(&row))?;
             let head = term.health.parsed(Head::read(&value))?;
-            if head.feed.is_some() {
-                staging::remove_strays(gate, name, &head)?;
-            }
+
             streams.set(name.to_owned(), head);
         }
         Ok(streams)
@@ -117,23 +133,23 @@ impl Streams {
     fn set(&mut self, name: String, head: Head) {
         let new =
             || Live { head: Head::default(), waiting: BTreeMap::new(), full_at: None, is_unsaved: false };
-        self.0.entry(name).or_insert_with(new).update(head);
+        self.live.entry(name).or_insert_with(new).update(head);
     }
 
     pub(crate) fn head(&self, name: &str) -> Option<&Head> {
-        self.0.get(name).map(|live| &live.head)
+        self.live.get(name).map(|live| &live.head)
     }
 
     /// Forgets why a consumer has stopped or failed.
     pub(crate) fn forget_stall(&mut self, stream: &str, consumer: &str) {
-        if let Some(live) = self.0.get_mut(stream) {
+        if let Some(live) = self.live.get_mut(stream) {
             live.waiting.remove(consumer);
         }
     }
 
     /// The names and heads of all feeds of changes.
     pub(crate) fn feeds(&self) -> Vec<(String, Head)> {
-        let feeds = self.0.iter().filter(|(_, live)| live.head.feed.is_some());
+        let feeds = self.live.iter().filter(|(_, live)| live.head.feed.is_some());
         feeds.map(|(name, live)| (name.clone(), live.head.clone())).collect()
     }
 
@@ -142,7 +158,7 @@ impl Streams {
         &'a self,
         kind: &'a str,
     ) -> impl Iterator<Item = (&'a str, Subject<'a>, &'a Head)> {
-        let from_kind = self.0.range::<str, _>((Bound::Included(kind), Bound::Unbounded));
+        let from_kind = self.live.range::<str, _>((Bound::Included(kind), Bound::Unbounded));
         from_kind.take_while(move |(name, _)| name.starts_with(kind)).filter_map(move |(name, live)| {
             let subject = Subject::of(name).filter(|subject| subject.kind == kind)?;
             live.head.epoch().map(|_| (name.as_str(), subject, &live.head))
@@ -151,23 +167,23 @@ impl Streams {
 
     /// Whether a consumer has events to handle, and is not stalled.
     pub(crate) fn is_consuming(&self) -> bool {
-        self.0.values().flat_map(|live| live.waiting.values()).any(|waiting| !waiting.is_stalled())
+        self.live.values().flat_map(|live| live.waiting.values()).any(|waiting| !waiting.is_stalled())
     }
 
     /// Those with events, and those that this node has declared.
-    pub(crate) fn infos(&self, leader: &Leader) -> Vec<StreamInfo> {
-        let declared = leader.node.watch_streams().borrow().clone();
-        let unused = declared.iter().filter(|(name, _)| !self.0.contains_key(*name));
+    pub(crate) fn infos(&self, node: &Node) -> Vec<StreamInfo> {
+        let declared = node.watch_streams().borrow().clone();
+        let unused = declared.iter().filter(|(name, _)| !self.live.contains_key(*name));
         let unused = unused.map(|(name, declared)| with_consumers(None, declared).info(name));
-        self.0.iter().map(|(name, live)| live.head.info(name)).chain(unused).collect()
+        self.live.iter().map(|(name, live)| live.head.info(name)).chain(unused).collect()
     }
 
-    pub(crate) fn problems(&self, leader: &Leader) -> Vec<Problem> {
+    pub(crate) fn problems(&self, node: &Node) -> Vec<Problem> {
         let mut problems = Vec::new();
-        for (stream, Live { head, waiting, full_at, .. }) in &self.0 {
+        for (stream, Live { head, waiting, full_at, .. }) in &self.live {
             let is_full = full_at.is_some_and(|needed| needed == head.needed());
             problems.extend(is_full.then(|| Problem::StreamFull { stream: stream.clone() }));
-            let declared = leader.node.stream(stream);
+            let declared = node.stream(stream);
             for (name, Waiting { error, .. }) in waiting.iter().filter(|(_, it)| it.is_stalled()) {
                 let runs =
                     declared.iter().flat_map(|declared| &declared.consumers).any(|(known, _)| known == name);
@@ -183,6 +199,174 @@ impl Streams {
         }
         problems
     }
+
+    pub(crate) fn signals(&self) -> Arc<Signals> {
+        Arc::clone(&self.signals)
+    }
+
+    /// Numbers the events of a turn. An earlier leader may have run it, and have declared streams that this one lacks.
+    pub(crate) fn plan(
+        &self,
+        shard: ShardView<'_>,
+        gate: &Gate<Release>,
+        key: &Key,
+        events: &[Emitted],
+    ) -> Planned {
+        let mut planned = Planned::default();
+        for Emitted { stream, value } in events {
+            let head =
+                planned.heads.entry(stream.clone()).or_insert_with(|| match shard.node.stream(stream) {
+                    Some(declared) => with_consumers(self.head(stream), &declared),
+                    None => self.head(stream).cloned().unwrap_or_default(),
+                });
+            let (key, serial, value) = (key.clone(), shard.event_serial(gate.next_number()), value.clone());
+            planned.events.push(
+                head.append(
+                    stream,
+                    StoredEvent { key, serial, value, consumed_by: Vec::new(), end_offset: 0 },
+                ),
+            );
+        }
+        planned.head_writes.extend(planned.heads.iter().map(|(stream, head)| head.write(stream)));
+        planned
+    }
+
+    /// Fails if a stream is too full for a turn.
+    pub(crate) fn check(&mut self, shard: ShardView<'_>, planned: &Planned) -> Result<(), Error> {
+        for (stream, head) in &planned.heads {
+            let Some((live, declared)) = self.live.get_mut(stream).zip(shard.node.stream(stream)) else {
+                continue;
+            };
+            // A turn that is larger than the limit passes when nothing waits. It would never pass otherwise.
+            let is_over = head.needed() < live.head.end
+                && head.bytes_from(head.needed()) > declared.limit_bytes(shard.term);
+            if is_over && declared.when_full == WhenFull::Refuse {
+                host::reached("a stream is full");
+                live.full_at = Some(live.head.needed());
+                return Err(Error::Overloaded);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the heads of a turn's streams, and returns its writes. Submit them under the same lock.
+    pub(crate) fn apply(&mut self, key: &Key, planned: Planned, unreadable: &mut Unreadable) -> Vec<Write> {
+        let Planned { events, changes, head_writes, heads, has_backfill, misfit } = planned;
+        if !heads.is_empty() {
+            self.signals.changed.notify_waiters();
+        }
+        if has_backfill {
+            self.signals.has_backfill.notify_waiters();
+        }
+        if let Some(reason) = misfit {
+            unreadable.record(key, reason);
+        }
+        heads.into_iter().for_each(|(name, head)| self.set(name, head));
+        events.into_iter().chain(changes).chain(head_writes).collect()
+    }
+
+    /// Takes a head that no turn has changed, and returns its write. Submit that under the same lock.
+    pub(crate) fn replace(&mut self, name: &str, head: Head) -> Write {
+        let write = head.write(name);
+        self.signals.changed.notify_waiters();
+        self.signals.scan_changed.notify_waiters();
+        self.set(name.to_owned(), head);
+        write
+    }
+
+    /// The heads in which consumers have moved since they were stored.
+    pub(crate) fn unsaved(&self) -> Vec<(String, Head)> {
+        let unsaved = self.live.iter().filter(|(_, live)| live.is_unsaved);
+        unsaved.map(|(name, live)| (name.clone(), live.head.clone())).collect()
+    }
+
+    /// Whether the consumer of a feed has missed changes. `doctor` then says what to do.
+    pub(crate) fn stop_at_gap(&mut self, node: &Node, (stream, name): (&str, &str)) -> bool {
+        let Some(live) = self.live.get_mut(stream).filter(|live| live.head.has_gap(name)) else {
+            return false;
+        };
+        if let Some(waiting) = live.waiting.get_mut(name).filter(|waiting| !waiting.is_stopped) {
+            host::reached("a consumer stops at a gap");
+            let reason = format!(
+                "it has stopped, because it may have missed deletions: declare it as a `mirror` of the feed if it handles `complete`, \
+                 or empty its copy and run `clusterluck durable rescan {stream} {name}`"
+            );
+            if let Some(suppressed) = node.log_limit.admit("stopped consumer", Instant::now()) {
+                tracing::warn!(stream, consumer = name, reason, suppressed, "a consumer of a feed has a gap");
+            }
+            waiting.is_stopped = true;
+            waiting.error = Some(reason);
+        }
+        true
+    }
+
+    /// Records a consumer's progress, and returns the head if that must be stored at once. The events that it has missed in a feed cause a
+    /// scan, which `may_defer` until the running one has ended.
+    pub(crate) fn advance(
+        &mut self,
+        node: &Node,
+        (stream, name): (&str, &str),
+        progress: Progress,
+        may_defer: bool,
+    ) -> Option<Head> {
+        let live = self.live.get_mut(stream).expect("a stream stays");
+        match progress {
+            Progress::Events { next, missed } => {
+                let consumer =
+                    live.head.consumers.get_mut(name).expect("a consumer that runs cannot be removed");
+                // An operator may have skipped an event meanwhile.
+                consumer.next = consumer.next.max(next);
+                consumer.missed = consumer.missed.saturating_add(missed);
+                let Some(feed) = live.head.feed.as_mut().filter(|_| missed > 0) else {
+                    live.moved(name);
+                    self.signals.consumer_moved.notify_one();
+                    return None;
+                };
+                host::reached("a consumer of a feed falls into a gap");
+                if let Some(suppressed) = node.log_limit.admit("gap", Instant::now()) {
+                    tracing::warn!(
+                        stream,
+                        consumer = name,
+                        missed,
+                        suppressed,
+                        "a consumer has missed changes, and gets all keys again"
+                    );
+                }
+                if may_defer {
+                    feed.defer_scan(name);
+                } else {
+                    feed.rescan(name);
+                }
+            }
+            Progress::Scan(scanned) => scanned.apply(live.head.feed_mut(), name),
+        }
+        live.waiting.remove(name);
+        Some(live.head.clone())
+    }
+
+    /// `rejected` is the key of a scan that the consumer has rejected alone, and how far the scan is without it.
+    pub(crate) fn note_failure(
+        &mut self,
+        (stream, name): (&str, &str),
+        error: String,
+        rejected: Option<(Key, Progress)>,
+    ) {
+        if let Some(waiting) = self.live.get_mut(stream).and_then(|live| live.waiting.get_mut(name)) {
+            waiting.error = Some(error);
+            waiting.rejected = rejected;
+        }
+    }
+
+    pub(crate) fn rejected(&self, (stream, name): (&str, &str)) -> Option<(Key, Progress)> {
+        self.live.get(stream)?.waiting.get(name)?.rejected.clone()
+    }
+
+    /// Counts an event that an operator has skipped.
+    pub(crate) fn note_skipped(&mut self, (stream, name): (&str, &str)) {
+        let live = self.live.get_mut(stream).expect("it has a head");
+        let consumer = live.head.consumers.get_mut(name).expect("it has a next event");
+        consumer.missed = consumer.missed.saturating_add(1);
+    }
 }
 
 /// A head in which every declared consumer has a position.
@@ -196,73 +380,17 @@ pub(super) fn with_consumers(head: Option<&Head>, declared: &Declared) -> Head {
     head
 }
 
-/// Numbers the events of a turn. An earlier leader may have run it, and have declared streams that this one lacks.
-pub(crate) fn plan(leader: &Leader, state: &State, key: &Key, events: &[Emitted]) -> Planned {
-    let mut planned = Planned::default();
-    for Emitted { stream, value } in events {
-        let head = planned.heads.entry(stream.clone()).or_insert_with(|| match leader.node.stream(stream) {
-            Some(declared) => with_consumers(state.streams.head(stream), &declared),
-            None => state.streams.head(stream).cloned().unwrap_or_default(),
-        });
-        let (key, serial, value) =
-            (key.clone(), leader.event_serial(state.gate.next_number()), value.clone());
-        planned.events.push(
-            head.append(stream, StoredEvent { key, serial, value, consumed_by: Vec::new(), end_offset: 0 }),
-        );
-    }
-    planned.head_writes.extend(planned.heads.iter().map(|(stream, head)| head.write(stream)));
-    planned
-}
-
 impl Planned {
     /// Adds the new head of a feed.
     pub(crate) fn set_head(&mut self, stream: &str, head: Head) {
         self.head_writes.push(head.write(stream));
         self.heads.insert(stream.to_owned(), head);
     }
-
-    /// Fails if a stream is full.
-    pub(crate) fn check(&self, leader: &Leader, state: &mut State) -> Result<(), Error> {
-        for (stream, head) in &self.heads {
-            let Some((live, declared)) = state.streams.0.get_mut(stream).zip(leader.node.stream(stream))
-            else {
-                continue;
-            };
-            // A turn that is larger than the limit passes when nothing waits. It would never pass otherwise.
-            let is_over = head.needed() < live.head.end
-                && head.bytes_from(head.needed()) > declared.limit_bytes(&leader.term);
-            if is_over && declared.when_full == WhenFull::Refuse {
-                host::reached("a stream is full");
-                live.full_at = Some(live.head.needed());
-                return Err(Error::Overloaded);
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Takes the heads of a turn's streams, and returns its writes. Submit them under the same lock.
-pub(crate) fn apply(leader: &Leader, state: &mut State, key: &Key, planned: Planned) -> Vec<Write> {
-    let Planned { events, changes, head_writes, heads, has_backfill, misfit } = planned;
-    if !heads.is_empty() {
-        leader.stream_changed.notify_waiters();
-    }
-    if has_backfill {
-        leader.has_backfill.notify_waiters();
-    }
-    if let Some(reason) = misfit {
-        state.unreadable.record(key, reason);
-    }
-    heads.into_iter().for_each(|(name, head)| state.streams.set(name, head));
-    events.into_iter().chain(changes).chain(head_writes).collect()
 }
 
 /// Submits a head that no turn has changed, after other writes.
 pub(crate) fn store(leader: &Leader, state: &mut State, name: &str, head: Head, mut writes: Vec<Write>) {
-    writes.push(head.write(name));
-    leader.stream_changed.notify_waiters();
-    leader.scan_changed.notify_waiters();
-    state.streams.set(name.to_owned(), head);
+    writes.push(state.streams.replace(name, head));
     leader.submit(state, writes, []);
 }
 
@@ -293,15 +421,14 @@ pub(crate) async fn start_all(leader: Arc<Leader>) -> Result<(), Broken> {
 /// Stores the heads in which consumers have moved. A head has the positions of all its consumers, so a write for each move would
 /// cost the square of their number. After a crash, the batches since the last write are delivered again.
 async fn save_positions(leader: Arc<Leader>) -> Result<(), Broken> {
+    let signals = leader.state().streams.signals();
     loop {
-        leader.consumer_moved.notified().await;
+        signals.consumer_moved.notified().await;
         leader.room().await;
         let mut consumers = 0;
         {
             let state = &mut *leader.state();
-            let unsaved = state.streams.0.iter().filter(|(_, live)| live.is_unsaved);
-            for (name, head) in Vec::from_iter(unsaved.map(|(name, live)| (name.clone(), live.head.clone())))
-            {
+            for (name, head) in state.streams.unsaved() {
                 consumers += head.consumers.len() as u64;
                 store(&leader, state, &name, head, Vec::new());
             }
@@ -320,8 +447,9 @@ async fn trim(leader: Arc<Leader>, name: String, declared: Arc<Declared>) -> Res
         false => declared.when_full == WhenFull::DropOldest && head.bytes_from(head.first) > limit_bytes,
     };
     let is_due = |head: &Head| head.bytes_from(head.first) > limit_bytes && may_go(head);
+    let signals = leader.state().streams.signals();
     loop {
-        let changed = leader.stream_changed.notified();
+        let changed = signals.changed.notified();
         clean_up::begin_step(&mut leader.state(), Chore::Stream(name.clone()));
         let Dropped { events, is_due } = drop_oldest(&leader, &name, is_due, may_go).await?;
         clean_up::end_step(&leader, &mut leader.state(), &Chore::Stream(name.clone()), &events, is_due);

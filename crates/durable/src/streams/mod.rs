@@ -86,7 +86,7 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.events.is_empty() && self.missed == 0 && !self.has_gap && self.complete.is_none()
     }
 }
@@ -105,7 +105,7 @@ impl Declared {
         }
     }
 
-    fn limit_bytes(&self, term: &shards::Leadership) -> u64 {
+    pub(crate) fn limit_bytes(&self, term: &shards::Leadership) -> u64 {
         self.limit_bytes.unwrap_or(if term.was_growing { GROWING_LIMIT_BYTES } else { LIMIT_BYTES })
     }
 
@@ -126,7 +126,7 @@ pub(crate) fn check_consumers<C>(consumers: &[(String, C)]) -> Result<(), SpawnE
     SpawnError::check_names(consumers.iter().map(|(name, _)| name.as_str()))
 }
 
-type Consume =
+pub(crate) type Consume =
     Box<dyn Fn(&System, &Delivery) -> Result<BoxFuture<'static, Result<(), String>>, String> + Send + Sync>;
 
 impl<E: DeserializeOwned + 'static> Stream<E> {

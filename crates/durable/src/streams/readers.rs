@@ -49,5 +49,6 @@ pub(crate) async fn answer(
     };
     let none =
         Reply::done(&Entries { from: Position { log: 0, number: from.unwrap_or(0) }, values: Vec::new() });
-    reads::await_rows(&leader, &leader.stream_changed, find, none, responder).await
+    let signals = leader.state().streams.signals();
+    reads::await_rows(&leader, &signals.changed, find, none, responder).await
 }

@@ -37,7 +37,7 @@ impl Transaction {
     pub(super) async fn run_parts(&self, attempt: Attempt, held: &mut Held) -> Result<Vec<Bytes>, Abort> {
         let (term, mut replies) = (&self.leader.term, vec![Bytes::new(); self.parts.len()]);
         // One map for the whole attempt, so that a key is finished where it was locked.
-        let shards = self.leader.shards();
+        let shards = self.leader.view().shards();
         let route_of = |at: &usize| shards.owner(KeyHash::of(self.parts[*at].key.as_str()));
         let shard_of = |at: &usize| route_of(at).shard;
         let others = self.order.iter().filter(|at| shard_of(at) != term.shard).count();

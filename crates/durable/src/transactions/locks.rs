@@ -13,7 +13,7 @@ use std::time::Duration;
 use keyed::Key;
 use netkernel::{Responder, host};
 use shards::{Broken, Gate, Leadership, Rule, Unread, encode};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::client::Target;
@@ -22,21 +22,29 @@ use crate::format::rows::changes::Subject;
 use crate::format::rows::transactions::{Prepared, TurnRecord, parse_prepared, prepared};
 use crate::format::rows::{self, Row, Write};
 use crate::format::wire::{Attempt, Fate, FeedRead, Operation, Reply, Table};
-use crate::indexes;
 use crate::leader::{Cached, Leader, Release, State, Urgency};
 use crate::status::{Problem, REPORTED_MAX};
 use crate::turns::record::Replaced;
 
+/// The locked keys of one shard.
 #[derive(Default)]
 pub(crate) struct Locks {
     by_key: BTreeMap<Key, Lock>,
     /// The size of all their records.
     bytes: usize,
+    signals: Arc<Signals>,
 }
 
-struct Lock {
-    turn: Prepared,
-    stage: Stage,
+#[derive(Default)]
+pub(crate) struct Signals {
+    /// A transaction has locked a key. One task waits for that.
+    pub(crate) locked: Notify,
+    pub(crate) freed: Notify,
+}
+
+pub(crate) struct Lock {
+    pub(crate) turn: Prepared,
+    pub(crate) stage: Stage,
     bytes: usize,
     /// Those of its index entries that `bytes` leaves out.
     index_bytes: usize,
@@ -48,7 +56,7 @@ struct Lock {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+pub(crate) enum Stage {
     Ran,
     Prepared,
     Orphaned,
@@ -78,13 +86,80 @@ impl Locks {
         self.bytes -= self.by_key.insert(key, lock).map_or(0, |replaced| replaced.bytes);
     }
 
-    fn take(&mut self, key: &Key, attempt: u64) -> Option<Lock> {
-        self.held(key, attempt)?;
-        self.by_key.remove(key).inspect(|lock| self.bytes -= lock.bytes)
+    pub(crate) fn signals(&self) -> Arc<Signals> {
+        Arc::clone(&self.signals)
     }
 
-    fn held(&mut self, key: &Key, attempt: u64) -> Option<&mut Lock> {
-        self.by_key.get_mut(key).filter(|lock| lock.turn.attempt.id == attempt)
+    /// Keeps the turn that a key has run. The receiver gets whether it has committed.
+    pub(crate) fn lock(
+        &mut self,
+        term: &Leadership,
+        key: &Key,
+        (attempt, record): (Attempt, TurnRecord),
+        (bytes, index_bytes): (usize, usize),
+    ) -> oneshot::Receiver<bool> {
+        assert!(!self.contains(key) || !term.keeps(Rule::RelockPrepared), "a locked key runs no turn");
+        let (sender, outcome) = oneshot::channel();
+        let turn = Prepared { attempt, generation: term.generation, record };
+        self.insert(key.clone(), turn, (Stage::Ran, bytes), Some(sender));
+        self.locked(key).index_bytes = index_bytes;
+        self.signals.locked.notify_one();
+        outcome
+    }
+
+    /// Returns the write that stores the turn of a locked key.
+    pub(crate) fn prepare(&mut self, key: &Key) -> Write {
+        let lock = self.locked(key);
+        lock.stage = Stage::Prepared;
+        (prepared(key), Some(encode(&lock.turn)))
+    }
+
+    /// Only an operator can free the locked key now.
+    pub(crate) fn orphan(&mut self, key: &Key) {
+        self.locked(key).stage = Stage::Orphaned;
+    }
+
+    /// Frees a key that an attempt holds, and tells its task the outcome. Returns the turn, and how far it had come.
+    pub(crate) fn free(&mut self, key: &Key, attempt: u64, commits: bool) -> Option<(TurnRecord, Stage)> {
+        self.held(key, attempt)?;
+        let Lock { turn, stage, bytes, outcome, .. } = self.by_key.remove(key)?;
+        self.bytes -= bytes;
+        let _unless_its_task_has_ended = outcome.map(|outcome| outcome.send(commits));
+        self.signals.freed.notify_waiters();
+        Some((turn.record, stage))
+    }
+
+    /// The keys that have been locked for this long, and whose homes nobody is asking. The caller must ask them.
+    pub(crate) fn begin_resolving(&mut self, patience: Duration) -> Vec<(Key, Attempt)> {
+        let mut overdue = Vec::new();
+        for (key, lock) in &mut self.by_key {
+            let is_due = lock.since.elapsed() >= patience && lock.stage != Stage::Orphaned;
+            if is_due && !std::mem::replace(&mut lock.is_resolving, true) {
+                overdue.push((key.clone(), lock.turn.attempt));
+            }
+        }
+        overdue
+    }
+
+    /// The home has been asked. Returns the lock, if the attempt still holds it.
+    pub(crate) fn end_resolving(&mut self, key: &Key, attempt: u64) -> Option<&Lock> {
+        self.held(key, attempt)?;
+        let lock = self.locked(key);
+        lock.is_resolving = false;
+        Some(lock)
+    }
+
+    fn locked(&mut self, key: &Key) -> &mut Lock {
+        self.by_key.get_mut(key).expect("the key is locked")
+    }
+
+    pub(crate) fn get(&self, key: &Key) -> Option<&Lock> {
+        self.by_key.get(key)
+    }
+
+    /// The lock of a key, if it is that of this attempt.
+    pub(crate) fn held(&self, key: &Key, attempt: u64) -> Option<&Lock> {
+        self.get(key).filter(|lock| lock.turn.attempt.id == attempt)
     }
 
     pub(crate) fn contains(&self, key: &Key) -> bool {
@@ -108,11 +183,11 @@ impl Locks {
     }
 
     /// The size of the turn that an attempt has run on a key.
-    pub(super) fn bytes_of(&mut self, key: &Key, attempt: u64) -> Option<usize> {
+    pub(crate) fn bytes_of(&self, key: &Key, attempt: u64) -> Option<usize> {
         self.held(key, attempt).map(|lock| lock.bytes)
     }
 
-    pub(super) fn index_bytes_of(&self, key: &Key) -> usize {
+    pub(crate) fn index_bytes_of(&self, key: &Key) -> usize {
         self.by_key.get(key).map_or(0, |lock| lock.index_bytes)
     }
 
@@ -203,26 +278,6 @@ fn reads(operation: &Operation, key: &Key, record: &TurnRecord) -> bool {
     }
 }
 
-/// Keeps the turn that a key has run. The receiver gets whether it has committed.
-pub(crate) fn lock(
-    leader: &Leader,
-    state: &mut State,
-    key: &Key,
-    turn: (Attempt, TurnRecord),
-    (bytes, index_bytes): (usize, usize),
-) -> oneshot::Receiver<bool> {
-    assert!(
-        !state.locks.contains(key) || !leader.term.keeps(Rule::RelockPrepared),
-        "a locked key runs no turn"
-    );
-    let ((attempt, record), (sender, outcome)) = (turn, oneshot::channel());
-    let turn = Prepared { attempt, generation: leader.term.generation, record };
-    state.locks.insert(key.clone(), turn, (Stage::Ran, bytes), Some(sender));
-    state.locks.by_key.get_mut(key).expect("it was just inserted").index_bytes = index_bytes;
-    leader.has_locks.notify_one();
-    outcome
-}
-
 /// Submits the prepared turns of keys. Returns false if this leader has not run them, or if a backup or split needs no key to be prepared.
 pub(crate) fn prepare(leader: &Leader, state: &mut State, attempt: u64, keys: &[Key]) -> bool {
     for key in keys {
@@ -230,10 +285,9 @@ pub(crate) fn prepare(leader: &Leader, state: &mut State, attempt: u64, keys: &[
         match state.locks.held(key, attempt) {
             Some(lock) if lock.stage != Stage::Ran => {}
             Some(_) if is_paused => return false,
-            Some(lock) => {
-                lock.stage = Stage::Prepared;
-                let mut writes = vec![(prepared(key), Some(encode(&lock.turn)))];
-                indexes::adopt(leader, state, key.kind(), &mut writes);
+            Some(_) => {
+                let mut writes = vec![state.locks.prepare(key)];
+                state.indexes.adopt(&leader.node, key.kind(), &mut writes);
                 leader.submit(state, writes, []);
             }
             None if leader.term.keeps(Rule::FencePrepares) => return false,
@@ -245,7 +299,7 @@ pub(crate) fn prepare(leader: &Leader, state: &mut State, attempt: u64, keys: &[
 
 /// What the turn of a locked key replaces if it commits.
 pub(super) fn read_replaced(state: &State, cached: &Cached<'_>, key: &Key) -> Result<Replaced, Unread> {
-    match state.locks.by_key.get(key) {
+    match state.locks.get(key) {
         Some(lock) => lock.turn.record.read_replaced(state, cached, key),
         None => Ok(Replaced::default()),
     }
@@ -259,13 +313,11 @@ pub(super) fn free(
     (attempt, commits): (u64, bool),
     (writes, releases): (&mut Vec<Write>, &mut Vec<Release>),
 ) {
-    let Some(Lock { turn, stage, outcome, .. }) = state.locks.take(key, attempt) else { return };
+    let Some((record, stage)) = state.locks.free(key, attempt, commits) else { return };
     writes.extend((stage != Stage::Ran).then(|| (prepared(key), None)));
     if commits {
-        turn.record.apply_admitted(leader, state, (key, replaced), (writes, releases));
+        record.apply_admitted(leader, state, (key, replaced), (writes, releases));
     }
-    let _unless_its_task_has_ended = outcome.map(|outcome| outcome.send(commits));
-    leader.unlocked.notify_waiters();
 }
 
 /// Applies a home's decisions. It may be repeated.
@@ -300,7 +352,7 @@ pub(super) fn finish(
 ) {
     // The home has committed only what was prepared.
     let commits = commits && state.locks.held(key, attempt).is_some_and(|lock| lock.stage != Stage::Ran);
-    let causes_work = |lock: &mut Lock| {
+    let causes_work = |lock: &Lock| {
         let TurnRecord { messages, events, items, .. } = &lock.turn.record;
         !messages.is_empty() || !events.is_empty() || items.earliest_ms.is_some()
     };
@@ -322,7 +374,7 @@ pub(crate) async fn settle(
 ) -> Result<(), Broken> {
     let (mut state, replaced) = leader.lock_with(|state, cached| read_replaced(state, cached, &key)).await?;
     let state = &mut *state;
-    let reply = match state.locks.by_key.get(&key).map(|lock| (lock.stage, lock.turn.attempt.id)) {
+    let reply = match state.locks.get(&key).map(|lock| (lock.stage, lock.turn.attempt.id)) {
         None => Reply::done(&false),
         Some((Stage::Orphaned, attempt)) => {
             tracing::warn!(key = key.as_str(), commits, "an operator has resolved a prepared transaction");
@@ -339,8 +391,9 @@ pub(crate) async fn settle(
 
 /// Waits until these turns are finished.
 pub(crate) async fn await_free(leader: &Leader, mut turns: Vec<(Key, u64)>) {
+    let signals = leader.state().locks.signals();
     loop {
-        let unlocked = leader.unlocked.notified();
+        let unlocked = signals.freed.notified();
         turns.retain(|(key, attempt)| leader.state().locks.held(key, *attempt).is_some());
         if turns.is_empty() {
             return;
@@ -351,7 +404,7 @@ pub(crate) async fn await_free(leader: &Leader, mut turns: Vec<(Key, u64)>) {
 
 /// Waits until a key is free of the turn that an earlier leader has prepared.
 pub(crate) async fn await_inherited(leader: &Leader, key: &Key) {
-    let attempt = leader.state().locks.by_key.get(key).map(|lock| lock.turn.attempt.id);
+    let attempt = leader.state().locks.get(key).map(|lock| lock.turn.attempt.id);
     if let Some(attempt) = attempt.filter(|_| leader.term.keeps(Rule::RelockPrepared)) {
         await_free(leader, vec![(key.clone(), attempt)]).await;
     }
@@ -359,16 +412,15 @@ pub(crate) async fn await_inherited(leader: &Leader, key: &Key) {
 
 /// Asks the homes of keys that stay locked. A home that has ended, or whose message was lost, tells them nothing by itself.
 pub(crate) async fn watch(leader: Arc<Leader>) -> Result<(), Broken> {
+    let signals = leader.state().locks.signals();
     loop {
-        if leader.state().locks.by_key.is_empty() {
-            leader.has_locks.notified().await;
+        if leader.state().locks.len() == 0 {
+            signals.locked.notified().await;
         }
         tokio::time::sleep(PATIENCE).await;
-        for (key, lock) in &mut leader.state().locks.by_key {
-            let is_due = lock.since.elapsed() >= PATIENCE && lock.stage != Stage::Orphaned;
-            if is_due && !std::mem::replace(&mut lock.is_resolving, true) {
-                leader.spawn(resolve(Arc::clone(&leader), key.clone(), lock.turn.attempt));
-            }
+        let overdue = leader.state().locks.begin_resolving(PATIENCE);
+        for (key, attempt) in overdue {
+            leader.spawn(resolve(Arc::clone(&leader), key, attempt));
         }
     }
 }
@@ -390,8 +442,7 @@ async fn resolve(leader: Arc<Leader>, key: Key, attempt: Attempt) -> Result<(), 
     let fate = fate.or_else(|error| if is_undone { Ok(Fate::Lost) } else { Err(error) });
     let (mut state, replaced) = leader.lock_with(|state, cached| read_replaced(state, cached, &key)).await?;
     let state = &mut *state;
-    let Some(lock) = state.locks.held(&key, attempt.id) else { return Ok(()) };
-    lock.is_resolving = false;
+    let Some(lock) = state.locks.end_resolving(&key, attempt.id) else { return Ok(()) };
     let is_recovered = lock.turn.generation != term.generation;
     let commits = match (fate, lock.stage) {
         (Ok(Fate::Committed), _) => true,
@@ -399,7 +450,7 @@ async fn resolve(leader: Arc<Leader>, key: Key, attempt: Attempt) -> Result<(), 
         (Ok(Fate::Aborted | Fate::Lost) | Err(_), Stage::Ran) => false,
         (Ok(Fate::Aborted), _) if !is_recovered => false,
         (Ok(Fate::Aborted | Fate::Lost), _) => {
-            lock.stage = Stage::Orphaned;
+            state.locks.orphan(&key);
             return Ok(());
         }
         (Ok(Fate::Running) | Err(_), _) => return Ok(()),

@@ -29,7 +29,7 @@ impl Active {
         let has_state = self.leader.read(|cached| cached.bytes(&row)).await?.is_some();
         // Without a state it may still have rows that were being put back.
         if self.leader.read(|cached| garbage::may_have_rows(cached, &self.key)).await? {
-            record.writes.push(garbage::of_key(&self.leader.state(), &self.key));
+            record.writes.push(garbage::discard_collections(&self.leader.state().gate, &self.key));
         }
         if has_state {
             record.writes.push((row, None));

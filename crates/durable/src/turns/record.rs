@@ -5,8 +5,7 @@ use keyed::Key;
 use shards::Unread;
 use shards::rows::size;
 
-use crate::changes;
-use crate::changes::turn::{Before, Outcome};
+use crate::changes::turn::{self, Before, Outcome};
 use crate::collections::garbage;
 use crate::format::rows::Write;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
@@ -51,7 +50,7 @@ impl TurnRecord {
                     replaced.entries = Entries::read(cached, key)?;
                 }
                 if !is_new {
-                    replaced.before = Before::read(state, cached, key)?;
+                    replaced.before = Before::read(&state.streams, cached, key)?;
                 }
             }
             StateFate::Deleted => replaced.entries = Entries::read(cached, key)?,
@@ -69,9 +68,15 @@ impl TurnRecord {
         is_draining: bool,
     ) -> Result<Planned<'a>, Failure> {
         let is_limited = |place| !self.unlimited.contains(&place);
-        let outgoing = outbox::prepare(leader, state, (key, is_draining), &self.messages, is_limited)?;
+        let outgoing = state.outbox.prepare(
+            leader.view(),
+            &state.gate,
+            (key, is_draining),
+            &self.messages,
+            is_limited,
+        )?;
         let planned = self.plan_with(leader, state, (key, replaced), outgoing);
-        planned.emitted.check(leader, state).map(|()| planned).map_err(Failure::Turn)
+        state.streams.check(leader.view(), &planned.emitted).map(|()| planned).map_err(Failure::Turn)
     }
 
     /// Plans and [applies](Planned::apply) a record that must commit: no handler has made it, or its limits were checked when it ran.
@@ -82,7 +87,7 @@ impl TurnRecord {
         (key, replaced): (&Key, &Replaced),
         (writes, releases): (&mut Vec<Write>, &mut Vec<Release>),
     ) {
-        let outgoing = outbox::number(leader, state, &self.messages);
+        let outgoing = state.outbox.number(leader.view(), &state.gate, &self.messages);
         self.plan_with(leader, state, (key, replaced), outgoing).apply(leader, state, (writes, releases));
     }
 
@@ -94,16 +99,16 @@ impl TurnRecord {
         outgoing: Outgoing,
     ) -> Planned<'a> {
         let mut indexed = indexes::Planned::default();
-        let mut emitted = streams::plan(leader, state, key, &self.events);
+        let mut emitted = state.streams.plan(leader.view(), &state.gate, key, &self.events);
         match &self.fate {
             StateFate::Written { indexed: values, .. } => {
-                indexed = indexes::plan(state, (key, &replaced.entries), values);
+                indexed = state.indexes.plan((key, &replaced.entries), values);
                 let outcome = Outcome::Written { writes: &self.writes, before: &replaced.before };
-                changes::turn::plan(leader, state, key, outcome, &mut emitted);
+                turn::plan(&leader.node, &state.streams, key, outcome, &mut emitted);
             }
             StateFate::Deleted => {
                 replaced.entries.remove(key, &mut indexed.writes);
-                changes::turn::plan(leader, state, key, Outcome::Deleted, &mut emitted);
+                turn::plan(&leader.node, &state.streams, key, Outcome::Deleted, &mut emitted);
             }
             StateFate::Unchanged => {}
         }
@@ -149,8 +154,8 @@ impl Planned<'_> {
         state.failing.forget(&record.items.writes);
         let (sent, forwards) = outbox::send_from(leader, state, (key, &record), outgoing);
         writes.extend(record.writes.into_iter().chain(record.items.apply(state, key)).chain(sent));
-        writes.extend(indexes::apply(leader, state, key.kind(), indexed));
-        writes.extend(streams::apply(leader, state, key, emitted));
+        writes.extend(state.indexes.apply(&leader.node, key.kind(), indexed));
+        writes.extend(state.streams.apply(key, emitted, &mut state.unreadable));
         releases.extend(forwards);
     }
 }

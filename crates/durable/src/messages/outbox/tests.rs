@@ -19,22 +19,26 @@ fn message(to: &Key, bytes: usize) -> Message {
 }
 
 fn try_prepare(leader: &Leader, sender: (&Key, bool), message: &Message) -> Result<Outgoing, Failure> {
-    prepare(leader, &leader.state(), sender, std::slice::from_ref(message), |_| true)
+    let state = leader.state();
+    state.outbox.prepare(leader.view(), &state.gate, sender, std::slice::from_ref(message), |_| true)
 }
 
 /// Commits a turn that sends these messages. Without `forwards`, its leader ends before it forwards them.
 fn turn(leader: &Leader, messages: &[Message], forwards: bool) {
-    let mut state = leader.state();
-    let outgoing =
-        prepare(leader, &state, (&key_in(leader, 0, "sender"), false), messages, |_| true).ok().unwrap();
-    let (writes, releases) = send(&mut state, outgoing);
-    leader.submit(&mut state, writes, releases.into_iter().filter(|_| forwards));
+    let state = &mut *leader.state();
+    let outgoing = state
+        .outbox
+        .prepare(leader.view(), &state.gate, (&key_in(leader, 0, "sender"), false), messages, |_| true)
+        .ok()
+        .unwrap();
+    let (writes, releases) = state.outbox.send(&mut state.gate, outgoing);
+    leader.submit(state, writes, releases.into_iter().filter(|_| forwards));
 }
 
 /// The total of the counters, and the estimate for shard 1.
 fn queued(leader: &Leader) -> (u64, Option<u64>) {
     let state = leader.state();
-    (state.gate.counters.outbox_bytes, state.outbox.queued.get(&1).copied())
+    (state.gate.counters.outbox_bytes, state.outbox.queued_bytes(1))
 }
 
 async fn received(caller: &Caller, key: &Key) -> u64 {
@@ -68,7 +72,7 @@ fn messages_are_kept_and_counted_until_their_shard_accepts_them() {
         turn(leader, &[message(&to, 9)], true);
         sleep(SEND_WITHIN).await;
         assert_eq!((received(&caller, &to).await, queued(leader)), (count + 1, (0, None)));
-        assert!(leader.state().outbox.forwarding.is_empty());
+        assert!(leader.state().outbox.wake_forwarding(1).is_some(), "the task has ended");
     });
 }
 
@@ -110,8 +114,15 @@ fn a_full_outbox_rejects_only_messages_to_a_shard_that_lags() {
         for (total, lag, is_accepted) in
             [(fits, fits, true), (fits + 1, 256 << 10, true), (fits + 1, (256 << 10) + 1, false)]
         {
-            leader.state().gate.counters.outbox_bytes = total;
-            leader.state().outbox.queued = [(0, total), (1, lag)].into();
+            {
+                let state = &mut *leader.state();
+                state.outbox = Outbox::new(leader.term.store);
+                state.outbox.send(
+                    &mut state.gate,
+                    Outgoing { writes: Vec::new(), bytes: [(0, total), (1, lag)].into() },
+                );
+                state.gate.counters.outbox_bytes = total;
+            }
             assert_eq!(
                 try_prepare(leader, (&message.to, false), &message).is_ok(),
                 is_accepted,
@@ -125,7 +136,7 @@ fn a_full_outbox_rejects_only_messages_to_a_shard_that_lags() {
 fn a_full_inbox_accepts_only_a_draining_sender_that_it_waits_for() {
     with_leader(async |leader, _| {
         let [to, awaited, other] = ["to", "awaited", "other"].map(|kind| key_in(leader, 1, kind));
-        leader.state().outbox.full.insert(to.clone(), vec![awaited.clone()]);
+        leader.state().outbox.note_full(to.clone(), vec![awaited.clone()]);
         let sends = |sender| try_prepare(leader, sender, &message(&to, 9));
         assert!(sends((&to, true)).is_ok() && sends((&awaited, true)).is_ok());
         for sender in [(&to, false), (&awaited, false), (&other, true)] {
