@@ -33,6 +33,7 @@
 #[cfg(test)]
 extern crate self as durable;
 
+mod books;
 mod build_id;
 mod catalog;
 mod changes;

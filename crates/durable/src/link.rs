@@ -10,12 +10,13 @@ use keyed::Key;
 use shards::rows::Span;
 use shards::{Clock, KeyHash, Unread};
 
+use crate::books::Cached;
 use crate::client::Client;
 use crate::format::encoding::ordered;
 use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Expiring, Page, turns};
 use crate::format::value_type::ValueType;
-use crate::leader::{Cached, Leader};
+use crate::leader::Leader;
 use crate::turns::running::Activity;
 
 /// What the effects and the collections of one loaded server share.

@@ -8,12 +8,14 @@ use netkernel::host::{self, Limit};
 use shards::rows::Span;
 use shards::{Broken, Unread, encode};
 
-use super::staging::ENTRY_BYTES;
-use super::{header_in, rows_of};
+use super::rows_of;
+use crate::books::Cached;
 use crate::format::rows::changes::{Backfill, StoredChange, Subject, backfills, parse_backfill};
+use crate::format::rows::collections::header_in;
 use crate::format::rows::turns::state as state_row;
 use crate::format::rows::{self, Row};
-use crate::leader::{Cached, Leader};
+use crate::leader::Leader;
+use crate::leader::staging::ENTRY_BYTES;
 use crate::streams::leader::store;
 
 /// It waits for a commit after as many bytes as a turn adds, so that turns wait behind no more.

@@ -19,35 +19,13 @@ use shards::Broken;
 
 use super::epochs::version_after_loss;
 use super::{check_floor, not_begun, scan};
+use crate::books::streams::Scanned;
 use crate::error::Error;
 use crate::format::rows::changes::{Scan, ScanPosition, ScanStage, StoredFeed, Subject};
 use crate::format::wire::{Operation, Reply};
 use crate::leader::Leader;
 use crate::streams::Delivery;
 use crate::streams::leader::store;
-
-/// How far a consumer's scan has come when a delivery has succeeded.
-#[derive(Debug, Clone)]
-pub(crate) struct Scanned {
-    pub(crate) floor: u64,
-    pub(crate) stage: ScanStage,
-}
-
-impl Scanned {
-    /// It has no effect on a scan that has restarted meanwhile, or that an operator has moved further.
-    pub(crate) fn apply(self, feed: &mut StoredFeed, consumer: &str) {
-        let Some(scan) = feed.scans.get_mut(consumer).filter(|scan| scan.floor == self.floor) else { return };
-        scan.has_gap = false;
-        let is_ahead = match (&scan.stage, &self.stage) {
-            (ScanStage::Scanning(stored), ScanStage::Scanning(next)) => next > stored,
-            (ScanStage::Scanning(_), ScanStage::Scanned) | (ScanStage::Complete, ScanStage::Done) => true,
-            _ => false,
-        };
-        if is_ahead {
-            scan.stage = self.stage;
-        }
-    }
-}
 
 /// The next committed page of a scan that [has work](ScanStage::has_work), or its end. `version` is the feed's.
 pub(crate) async fn next_delivery(

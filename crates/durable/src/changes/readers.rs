@@ -9,6 +9,7 @@ use shards::rows::Span;
 
 use super::epochs::version_after_loss;
 use super::{backfill, check_floor, not_begun, scan};
+use crate::books::Cached;
 use crate::error::Error;
 use crate::format::rows::changes::{ScanPosition, Subject};
 use crate::format::rows::streams::{Head, event};
@@ -16,7 +17,7 @@ use crate::format::rows::terms::TermId;
 use crate::format::wire::{FeedPage, FeedRead, Position, Reply};
 use crate::leader::reads::{self, Found};
 use crate::leader::terms::Witnessed;
-use crate::leader::{Cached, Leader, State};
+use crate::leader::{Leader, State};
 use crate::streams::leader::{BATCH_EVENTS, store};
 
 pub(crate) async fn answer(

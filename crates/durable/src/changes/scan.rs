@@ -7,10 +7,10 @@ use shards::{Broken, encode};
 use values::cbor::Form;
 use values::stored;
 
-use super::{header_in, header_in_tree, rows_of};
+use super::rows_of;
 use crate::format::encoding::ordered;
 use crate::format::rows::changes::{ScanPosition, StoredChange, Subject};
-use crate::format::rows::collections::Header;
+use crate::format::rows::collections::{Header, header_in, header_in_tree};
 use crate::format::rows::streams::StoredEvent;
 use crate::format::rows::turns::{parse_state, state as state_row};
 use crate::format::rows::{self, Expiring};

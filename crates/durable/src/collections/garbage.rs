@@ -1,113 +1,18 @@
 //! Deletes the rows that nothing refers to any more, in the background.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keyed::Key;
 use netkernel::host::{self, Limit};
-use shards::rows::{Page, Span};
-use shards::{Broken, Gate, Reading, Unread};
-use tokio::sync::{Notify, oneshot};
+use shards::rows::Span;
+use shards::{Broken, Reading};
+use tokio::sync::oneshot;
 
-use crate::format::rows::collections::{GARBAGE, elements, garbage};
-use crate::format::rows::{self, Row, Write};
+use crate::books::{Cached, Release};
+use crate::format::rows::collections::GARBAGE;
+use crate::format::rows::{self, Row};
 use crate::leader::clean_up::{self, Chore};
-use crate::leader::{Cached, Leader, Release, State};
-
-/// The ranges that wait for their deletion. A scan for them would pass all that were deleted since the last checkpoint.
-pub(crate) struct Garbage {
-    /// What is left of each, by its row.
-    known: BTreeMap<Bytes, Span>,
-    /// From this row on, further ones may be stored.
-    unread: Option<Bytes>,
-    /// There are further rows to delete.
-    added: Arc<Notify>,
-}
-
-impl Garbage {
-    pub(crate) fn new() -> Self {
-        Self { known: BTreeMap::new(), unread: Some(Bytes::from_static(GARBAGE)), added: Arc::default() }
-    }
-
-    /// Takes the ranges among these writes.
-    pub(crate) fn note(&mut self, writes: &[Write]) {
-        let mut has_any = false;
-        for (row, until) in writes.iter().filter(|(row, _)| is_garbage(row)) {
-            let Some(until) = until else { continue };
-            has_any = true;
-            if self.known.len() < KNOWN_MAX.get() || self.known.contains_key(row) {
-                self.insert(row.clone(), until.clone());
-            } else if self.unread.as_ref().is_none_or(|unread| row < unread) {
-                self.unread = Some(row.clone());
-            }
-        }
-        if has_any {
-            self.added.notify_waiters();
-        }
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.known.len()
-    }
-
-    pub(crate) fn added(&self) -> Arc<Notify> {
-        Arc::clone(&self.added)
-    }
-
-    /// The row of each known range, and what is left of that.
-    pub(crate) fn ranges(&self) -> impl Iterator<Item = (&Bytes, &Span)> {
-        self.known.iter()
-    }
-
-    pub(crate) fn has_unread(&self) -> bool {
-        self.unread.is_some()
-    }
-
-    /// Where to read further ranges, if there may be any and memory has room for them.
-    pub(crate) fn next_to_read(&self) -> Option<&Bytes> {
-        self.unread.as_ref().filter(|_| self.known.len() <= KNOWN_MAX.get() / 2)
-    }
-
-    pub(crate) fn add_read(&mut self, page: Page) {
-        self.unread = page.next;
-        for (row, until) in page.rows {
-            self.insert(row, until);
-        }
-    }
-
-    /// The range of a row is swept up to `from`. Returns whether nothing is left of it.
-    pub(crate) fn advance(&mut self, row: &Bytes, from: Bytes) -> bool {
-        let span = self.known.get_mut(row).expect("only the task that sweeps removes a range");
-        span.from = from;
-        let is_swept = span.is_empty();
-        if is_swept {
-            self.known.remove(row);
-        }
-        is_swept
-    }
-
-    /// A key that was deleted again has a longer range. No row returns to the part that is swept.
-    fn insert(&mut self, row: Bytes, until: Bytes) {
-        let whole = Span::new(row.slice(GARBAGE.len()..), until.clone());
-        self.known.entry(row).or_insert(whole).until = until;
-    }
-}
-
-/// The write that has all collections of a key deleted. Those of its next life get higher ids.
-pub(crate) fn discard_collections(gate: &Gate<Release>, key: &Key) -> Write {
-    garbage(&elements(key, 0), elements(key, gate.next_number()))
-}
-
-/// Whether the key has a row in any collection. Rows that were just deleted may count.
-pub(crate) fn may_have_rows(cached: &Cached<'_>, key: &Key) -> Result<bool, Unread> {
-    let page = cached.scan(&elements(key, 0), &elements(key, u64::MAX), 1)?;
-    Ok(!page.rows.is_empty() || page.next.is_some())
-}
-
-pub(crate) fn is_garbage(row: &[u8]) -> bool {
-    row.starts_with(GARBAGE)
-}
+use crate::leader::{Leader, State};
 
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     let signal = leader.state().garbage.added();
@@ -205,4 +110,3 @@ async fn sweep(leader: &Leader) -> Result<bool, Broken> {
 }
 
 const PAGE_ROWS: Limit = Limit::new("rows of a page of garbage", 2_048, 1);
-const KNOWN_MAX: Limit = Limit::new("ranges of garbage in memory", 8_192, 1);

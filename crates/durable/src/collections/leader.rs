@@ -1,7 +1,7 @@
 //! Reads of a collection that need no turn: pages, and the entries that a follower waits for.
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use genserver::Tagged;
@@ -9,10 +9,10 @@ use keyed::Key;
 use netkernel::Responder;
 use shards::Unread;
 use shards::rows::Span;
-use tokio::sync::Notify;
 
+use crate::books::Cached;
 use crate::error::Error;
-use crate::format::encoding::{self, ordered};
+use crate::format::encoding::ordered;
 use crate::format::rows::collections::{Header, elements};
 use crate::format::rows::terms::TermId;
 use crate::format::rows::turns::state as state_row;
@@ -20,51 +20,7 @@ use crate::format::rows::{self, Expiring};
 use crate::format::wire::{Entries, Position, Reply};
 use crate::leader::reads::{self, Found, Ready};
 use crate::leader::terms::Witnessed;
-use crate::leader::{Cached, Leader, State};
-use crate::sync::locked;
-
-/// The keys that followers wait for.
-#[derive(Default)]
-pub(crate) struct Followers {
-    waiting: HashMap<Key, Arc<Notify>>,
-    /// A state and its collections. All followers of a key read it after each turn.
-    last_read: Mutex<(Bytes, Vec<(String, Header)>)>,
-}
-
-impl Followers {
-    /// A turn has changed the key's state.
-    pub(crate) fn wake(&self, key: &Key) {
-        if let Some(changed) = self.waiting.get(key) {
-            changed.notify_waiters();
-        }
-    }
-
-    /// What wakes a new follower of a key. It must give that back.
-    pub(crate) fn add(&mut self, key: &Key) -> Arc<Notify> {
-        Arc::clone(self.waiting.entry(key.clone()).or_default())
-    }
-
-    pub(crate) fn remove(&mut self, key: &Key, changed: Arc<Notify>) {
-        drop(changed);
-        if self.waiting.get(key).is_some_and(|changed| Arc::strong_count(changed) == 1) {
-            self.waiting.remove(key);
-        }
-    }
-
-    /// Shows `look` the path and the header of each collection in a state.
-    pub(crate) fn with_collections<T>(
-        &self,
-        stored: &Tagged,
-        look: impl FnOnce(&[(String, Header)]) -> T,
-    ) -> T {
-        let (body, collections) = &mut *locked(&self.last_read);
-        if *body != stored.body {
-            *collections = encoding::tree_of(stored).map(|tree| Header::all_in(&tree)).unwrap_or_default();
-            *body = stored.body.clone();
-        }
-        look(collections)
-    }
-}
+use crate::leader::{Leader, State};
 
 /// The collection in a field. `None` if it has never been stored.
 fn header(

@@ -8,10 +8,11 @@ use shards::encode;
 
 use super::reading::Imported;
 use super::{ImportRow, Shard, Stop};
+use crate::books::Cached;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::turns::{self, Lifetime, Receipt};
 use crate::format::rows::{self, Expiring};
-use crate::leader::{Cached, State};
+use crate::leader::State;
 use crate::schedule;
 
 pub(super) struct New<'a> {

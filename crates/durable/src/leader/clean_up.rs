@@ -121,6 +121,28 @@ fn weight(row: &[u8], value: &[u8]) -> usize {
     ROW_BYTES + row.len() + value.len()
 }
 
+/// The first row that was added to the index since the scan last looked.
+///
+/// The scan does not read again what it has passed. But a turn computes its row before it commits, so the row may land behind the scan.
+#[derive(Default)]
+pub(crate) struct EarliestAdded(Option<Bytes>);
+
+impl EarliestAdded {
+    pub(super) fn note(&mut self, writes: &[Write]) {
+        for (row, _) in
+            writes.iter().filter(|(row, value)| Row::of(row) == Some(Row::Expiry) && value.is_some())
+        {
+            if self.0.as_ref().is_none_or(|earliest| row < earliest) {
+                self.0 = Some(row.clone());
+            }
+        }
+    }
+
+    pub(crate) fn take(&mut self) -> Option<Bytes> {
+        self.0.take()
+    }
+}
+
 /// Two full steps, so that writers and a chore work at the same time.
 const DEBT_BYTES_MAX: Limit =
     Limit::new("bytes that are written while the clean-up is behind", 2 << 20, 4 << 10);

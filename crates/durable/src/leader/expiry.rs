@@ -10,9 +10,10 @@ use shards::{Broken, Unread};
 use tokio::time::Instant;
 
 use super::clean_up::{self, Chore};
-use super::{Cached, Leader, State, mailbox};
+use super::record::Replaced;
+use super::{Leader, State, mailbox};
+use crate::books::{Cached, collections};
 use crate::changes::epochs;
-use crate::collections::garbage;
 use crate::format::rows::collections::{elements, parse_lease};
 use crate::format::rows::reminders::scheduled;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
@@ -20,29 +21,6 @@ use crate::format::rows::turns::parse_state;
 use crate::format::rows::{self, Expiring, Row, Write};
 use crate::reminders::failing;
 use crate::schedule;
-use crate::turns::record::Replaced;
-
-/// The first row that was added to the index since the scan last looked.
-///
-/// The scan does not read again what it has passed. But a turn computes its row before it commits, so the row may land behind the scan.
-#[derive(Default)]
-pub(crate) struct EarliestAdded(Option<Bytes>);
-
-impl EarliestAdded {
-    pub(super) fn note(&mut self, writes: &[Write]) {
-        for (row, _) in
-            writes.iter().filter(|(row, value)| Row::of(row) == Some(Row::Expiry) && value.is_some())
-        {
-            if self.0.as_ref().is_none_or(|earliest| row < earliest) {
-                self.0 = Some(row.clone());
-            }
-        }
-    }
-
-    pub(crate) fn take(&mut self) -> Option<Bytes> {
-        self.0.take()
-    }
-}
 
 /// Runs every few seconds, until nothing has expired.
 pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
@@ -163,7 +141,8 @@ fn judge(leader: &Leader, state: &State, cached: &Cached<'_>, row: &Bytes) -> Re
     let mut removals = vec![(row.clone(), None)];
     if let Some(key) = key {
         removals.extend(
-            garbage::may_have_rows(cached, &key)?.then(|| garbage::discard_collections(&state.gate, &key)),
+            collections::may_have_rows(cached, &key)?
+                .then(|| collections::discard_collections(&state.gate, &key)),
         );
         let record = TurnRecord { writes: removals, fate: StateFate::Deleted, ..TurnRecord::default() };
         let replaced = record.read_replaced(state, cached, &key)?;

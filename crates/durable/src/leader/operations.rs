@@ -5,7 +5,8 @@ use std::sync::Arc;
 use netkernel::Responder;
 
 use super::mailbox::{self, Job};
-use super::{Cached, Leader, State, backups, catalog, queries, reads};
+use super::{Leader, State, backups, catalog, queries, reads};
+use crate::books::Cached;
 use crate::changes::{consumers, readers};
 use crate::collections::leader as collections;
 use crate::error::Error;
@@ -36,7 +37,7 @@ pub(super) fn admit(leader: &Arc<Leader>, operation: Operation, trailer: &[u8], 
     leader.spawn(async move {
         let (place, patience) = (waiting.waiting_reads.try_acquire(), responder.remaining() / 2);
         if place.is_ok()
-            && tokio::time::timeout(patience, locks::await_free(&waiting, prepared)).await.is_ok()
+            && tokio::time::timeout(patience, reads::await_free(&waiting, prepared)).await.is_ok()
         {
             execute(&waiting, operation, &trailer, responder);
         } else {

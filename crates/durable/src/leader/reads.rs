@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use keyed::Key;
 use netkernel::{Responder, host};
 use serde::Serialize;
 use shards::rows::Span;
@@ -13,7 +14,8 @@ use shards::{Broken, Reading, Unread};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Cached, Leader, State};
+use super::{Leader, State};
+use crate::books::Cached;
 use crate::error::Error;
 use crate::format::encoding::ordered;
 use crate::format::rows::{self, Page};
@@ -117,6 +119,19 @@ async fn attempt(
     };
     leader.reply(&mut leader.state(), responder, reply);
     Ok(None)
+}
+
+/// Waits until these turns are finished.
+pub(crate) async fn await_free(leader: &Leader, mut turns: Vec<(Key, u64)>) {
+    let signals = leader.state().locks.signals();
+    loop {
+        let unlocked = signals.freed.notified();
+        turns.retain(|(key, attempt)| leader.state().locks.held(key, *attempt).is_some());
+        if turns.is_empty() {
+            return;
+        }
+        unlocked.await;
+    }
 }
 
 /// The pages that one leader reads at a time. Each has up to a few MiB.

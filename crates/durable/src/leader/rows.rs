@@ -4,9 +4,8 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use shards::{Broken, Loader, Locked, Unread};
 
-use super::{Leader, Release, State};
-
-pub(crate) type Cached<'a> = shards::Cached<'a, Release>;
+use super::{Leader, State};
+use crate::books::Cached;
 
 impl Leader {
     /// Takes the lock, and reads rows under it. The result is current until the guard is dropped.

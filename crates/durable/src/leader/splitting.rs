@@ -10,7 +10,7 @@ use keyed::Key;
 use shards::rows::Span;
 use shards::{Addressee, Broken, KeyHash, Owner, Owners, Splitting};
 
-use super::{Leader, Leaders, State};
+use super::{Leader, Leaders, reads};
 use crate::client::transaction::lock_order;
 use crate::format::encoding::ordered;
 use crate::format::rows::changes::parse_backfill;
@@ -19,7 +19,6 @@ use crate::format::rows::messages::outbox;
 use crate::format::rows::turns::parse_tombstone;
 use crate::format::rows::{Row, parse_keyed};
 use crate::format::wire::{BackupStep, MessagePlace, Operation, Table};
-use crate::transactions::locks;
 
 impl Splitting for Leaders {
     fn owners(&self, rows: &dyn Fn(&[u8]) -> Result<Vec<(Bytes, Bytes)>, Broken>) -> Result<Owners, Broken> {
@@ -127,7 +126,7 @@ fn owner_of(row: &[u8], kinds: &BTreeMap<u64, String>, is_target: bool) -> Optio
 pub(super) async fn duties_done(leader: &Leader) -> Result<(), Broken> {
     let prepared = leader.state().locks.all_prepared();
     let next_number = leader.state().gate.numbers().load(Ordering::Relaxed);
-    locks::await_free(leader, prepared).await;
+    reads::await_free(leader, prepared).await;
     for target in leader.view().shards().routes() {
         let mut span = Span::new(outbox(target.shard, 0), outbox(target.shard, next_number));
         while !span.is_empty() && leader.state().gate.counters.outbox_bytes > 0 {
@@ -143,24 +142,6 @@ pub(super) async fn duties_done(leader: &Leader) -> Result<(), Broken> {
         tokio::time::sleep(DUTY_CHECK).await;
     }
     Ok(())
-}
-
-impl State {
-    /// A message in the outbox would be overtaken by the child's. A prepared turn would be finished at the wrong shard.
-    pub(crate) fn is_quiet(&mut self) -> bool {
-        let has_duties = self.gate.counters.outbox_bytes > 0 || self.locks.any_prepared().is_some();
-        !has_duties && !self.gate.has_writes() && !self.backups.is_paused()
-    }
-
-    /// Whether a backup or a split needs no further key to be prepared.
-    pub(crate) fn refuses_prepares(&mut self) -> bool {
-        self.is_draining || self.is_paused || self.backups.is_paused()
-    }
-
-    /// A paused shard still takes messages while it has some to deliver, because the other shard may be paused too.
-    pub(crate) fn refuses_messages(&mut self) -> bool {
-        (self.is_paused && self.gate.counters.outbox_bytes == 0) || self.backups.is_paused()
-    }
 }
 
 const DUTY_CHECK: Duration = Duration::from_millis(20);

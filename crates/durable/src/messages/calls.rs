@@ -12,7 +12,6 @@
 //! Only the leader that has stored a call runs it. So the waiting calls are known from memory, and cost no row. And no call runs
 //! after an outage or a restore, ahead of its withdrawal. A sender that still wants the call sends it again.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,54 +21,13 @@ use netkernel::host::{self, Limit};
 use shards::rows::Span;
 use shards::{Broken, Rule};
 
+use crate::books::Release;
+use crate::books::items::Item;
 use crate::error::Error;
-use crate::format::rows::reminders::{Scheduled, due, parse_scheduled, reschedule, scheduled};
+use crate::format::rows::reminders::{Scheduled, due, parse_scheduled, reschedule};
 use crate::format::rows::{self, Write};
 use crate::format::wire::{Answered, Ask, Message, Withdraw, tagged, untagged};
-use crate::leader::{Leader, Release, State};
-use crate::reminders::items::Item;
-
-/// The calls that this leader has stored, and that have not begun.
-#[derive(Default)]
-pub(crate) struct WaitingCalls {
-    /// The row of each, by its sender and its ticket.
-    rows: BTreeMap<(Key, u64), Bytes>,
-    /// The key and the size of each, by its row.
-    calls: BTreeMap<Bytes, (Key, usize)>,
-}
-
-impl WaitingCalls {
-    /// The row of the oldest call to a key.
-    pub(crate) fn first(&self, key: &Key) -> Option<&Bytes> {
-        let (row, (callee, _)) = self.calls.range(scheduled(key)..).next()?;
-        (callee == key).then_some(row)
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        self.calls.len() >= WAITING_MAX
-    }
-
-    pub(crate) fn contains(&self, row: &Bytes) -> bool {
-        self.calls.contains_key(row)
-    }
-
-    pub(crate) fn add(&mut self, (from, ticket): (Key, u64), row: Bytes, to: Key, bytes: usize) {
-        self.rows.insert((from, ticket), row.clone());
-        self.calls.insert(row, (to, bytes));
-    }
-
-    /// Takes a call for its turn. Returns false if it was withdrawn.
-    pub(crate) fn begin(&mut self, ask: &Ask, row: &Bytes) -> bool {
-        self.rows.remove(&(ask.from.clone(), ask.ticket));
-        self.calls.remove(row).is_some()
-    }
-
-    /// Takes a call that has not begun, and returns its row, its key and its size.
-    pub(crate) fn withdraw(&mut self, from: &Key, ticket: u64) -> Option<(Bytes, (Key, usize))> {
-        let row = self.rows.remove(&(from.clone(), ticket))?;
-        self.calls.remove_entry(&row)
-    }
-}
+use crate::leader::{Leader, State};
 
 /// Changes of inboxes, and the answers that commit with them. Make and submit them under one lock.
 #[derive(Default)]
@@ -192,6 +150,4 @@ pub(super) fn withdraw_undelivered(message: &mut Tagged) {
     }
 }
 
-/// They take about 64 MiB of a leader's memory.
-const WAITING_MAX: usize = 200_000;
 const PAGE_ROWS: Limit = Limit::new("rows of a page of inherited messages", 256, 1);

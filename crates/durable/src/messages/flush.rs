@@ -6,14 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use genserver::Tagged;
 use keyed::Key;
 use netkernel::Responder;
 use shards::Broken;
 use shards::rows::Span;
 
 use crate::error::Error;
-use crate::format::encoding::tag_of;
 use crate::format::rows::messages::{outbox, parse_numbered};
 use crate::format::rows::reminders::{Scheduled, due, message, parse_scheduled};
 use crate::format::rows::{after, parse_index};
@@ -47,10 +45,6 @@ impl Flush {
             MessagePlace::Outbox => self.await_outbox(leader, below).await,
             MessagePlace::Inbox => self.await_inboxes(leader, below).await,
         }
-    }
-
-    pub(crate) fn awaits(&self, to: &Key, message: &Tagged) -> bool {
-        to.kind() == self.kind && self.tags.iter().any(|tag| tag == tag_of(message))
     }
 
     async fn await_outbox(&self, leader: &Leader, below: u64) -> Result<(), Broken> {

@@ -7,10 +7,9 @@
 //! A shard accepts every message, because one that it rejected would hold up those to other keys. It reports a full inbox instead.
 //! The sending shard then rejects the turns that send to that key.
 //!
-//! A [`direct`] message within one shard skips the outbox.
+//! A [direct](crate::leader::sending) message within one shard skips the outbox.
 
 pub(crate) mod calls;
-pub(crate) mod direct;
 pub(crate) mod flush;
 pub(crate) mod inbox;
 pub(crate) mod outbox;

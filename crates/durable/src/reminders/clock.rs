@@ -9,95 +9,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use netkernel::host::Limit;
-use shards::{Broken, Clock, Gate, Time, encode};
-use tokio::time::Instant;
+use shards::{Broken, Time, encode};
 
-use super::timers::CLOCK_CHECK;
-use crate::format::rows::reminders::{Fallback, LATEST_SET, Scheduled, due, fallback, parse_scheduled};
-use crate::format::rows::{self, Row, Write};
+use crate::books::Cached;
+use crate::books::timers::is_ahead;
+use crate::format::rows::reminders::{Fallback, Scheduled, fallback, parse_scheduled};
+use crate::format::rows::{self, Row};
 use crate::leader::mailbox::{Advance, Room};
-use crate::leader::{Cached, Leader, Release, State};
-
-pub(crate) struct Corrections {
-    /// Within a second of the latest time from which a delay was counted, among the items without a fallback.
-    latest_set_ms: u64,
-    /// Where the running search for such items continues.
-    search: Option<Bytes>,
-    /// What `latest_set_ms` becomes at the end of that search. Until then the stored value makes a new leader repeat it.
-    remaining_ms: u64,
-    searched: Option<Instant>,
-    /// No fallback is due before this shard time.
-    next_ms: u64,
-}
-
-impl Corrections {
-    pub(super) fn new(gate: &Gate<Release>) -> Result<Self, Broken> {
-        Ok(Self {
-            latest_set_ms: gate.get(&LATEST_SET)?.unwrap_or(0),
-            search: None,
-            remaining_ms: 0,
-            searched: None,
-            next_ms: 0,
-        })
-    }
-
-    /// Where to search next. It begins a search if the clock has gone back.
-    pub(crate) fn next_search(&mut self, now: Time) -> Option<Bytes> {
-        let is_rested = self.searched.is_none_or(|searched| searched.elapsed() >= CLOCK_CHECK);
-        if self.search.is_none() && is_rested && is_ahead(self.latest_set_ms, now) {
-            // The search skips the items that are due. They may not have run when the clock goes back again.
-            (self.search, self.remaining_ms) = (Some(due(now.earliest_ms, &[])), now.earliest_ms);
-        }
-        self.search.clone()
-    }
-
-    /// Notes that a due time was counted from `set_ms`, and returns the write that stores this, at most once a second.
-    pub(crate) fn counted_from(&mut self, set_ms: u64) -> Option<Write> {
-        self.remaining_ms = self.remaining_ms.max(set_ms);
-        if set_ms <= self.latest_set_ms.saturating_add(1_000) {
-            return None;
-        }
-        self.latest_set_ms = set_ms;
-        Some((LATEST_SET, Some(encode(&set_ms))))
-    }
-
-    /// The search leaves an item without a fallback, whose delay was counted from `set_ms`.
-    pub(crate) fn pass_over(&mut self, set_ms: u64) {
-        self.remaining_ms = self.remaining_ms.max(set_ms);
-    }
-
-    /// The search has read a page. After the last, it returns the write that stores its result.
-    pub(crate) fn end_page(&mut self, next: Option<Bytes>) -> Option<Write> {
-        self.search = next;
-        self.searched = Some(Instant::now());
-        if self.search.is_some() {
-            return None;
-        }
-        self.latest_set_ms = self.remaining_ms;
-        Some((LATEST_SET, Some(encode(&self.latest_set_ms))))
-    }
-
-    /// A fallback was added for this shard time.
-    pub(crate) fn expect_fallback(&mut self, time_ms: u64) {
-        self.next_ms = self.next_ms.min(time_ms);
-    }
-
-    pub(crate) fn set_first_fallback(&mut self, time_ms: Option<u64>) {
-        self.next_ms = time_ms.unwrap_or(u64::MAX);
-    }
-
-    pub(crate) fn may_have_fallback_by(&self, time_ms: u64) -> bool {
-        self.next_ms <= time_ms
-    }
-
-    /// The time until the next step. `None` if only the clock can cause one.
-    pub(crate) fn pause(&self, time_ms: u64) -> Option<Duration> {
-        if self.search.is_some() {
-            return Some(Duration::ZERO);
-        }
-        (self.next_ms < u64::MAX).then(|| Duration::from_millis(self.next_ms.saturating_sub(time_ms)))
-    }
-}
+use crate::leader::{Leader, State};
 
 /// Takes the next step. Returns when to take another, or `None` if only the clock can cause one.
 pub(super) async fn correct(leader: &Arc<Leader>) -> Result<Option<Duration>, Broken> {
@@ -105,10 +24,6 @@ pub(super) async fn correct(leader: &Arc<Leader>) -> Result<Option<Duration>, Br
     fire(leader).await?;
     let state = leader.state();
     Ok(state.timers.corrections.pause(state.gate.time_ms()))
-}
-
-fn is_ahead(set_ms: u64, now: Time) -> bool {
-    set_ms > now.earliest_ms.saturating_add(Clock::TOLERANCE_MS)
 }
 
 /// Gives a fallback to those items in the next page of the index that were set in what is now the future.

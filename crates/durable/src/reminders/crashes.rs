@@ -10,51 +10,21 @@
 //! | the mark of a process that has ended | marks each item, and runs it alone, because many keys may have been marked |
 //! | the mark of a second such process, on an item | holds the item back, as a failing one |
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use keyed::Key;
-use shards::{Broken, Gate, Leadership, encode};
+use shards::{Broken, encode};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use super::failing;
-use super::items::{Item, Items};
-use crate::format::rows::reminders::{Mark, Process, mark, message};
-use crate::leader::{Leader, Release};
+use super::items::Items;
+use crate::books::Release;
+use crate::books::items::{self, Item};
+use crate::format::rows::reminders::{Mark, Process, mark};
+use crate::leader::Leader;
 use crate::node::Node;
-
-/// The moment at which a leader began.
-pub(crate) struct Takeover {
-    time_ms: u64,
-    /// Above the numbers of the messages that it has found.
-    number: u64,
-}
-
-impl Takeover {
-    pub(crate) fn now(term: &Leadership, gate: &Gate<Release>) -> Self {
-        Self { time_ms: term.clock.now().latest_ms, number: gate.next_number() }
-    }
-
-    /// Whether an earlier leader has stored the message in this row of a key's inbox.
-    pub(crate) fn has_found(&self, key: &Key, row: &Bytes) -> bool {
-        *row < message(key, self.number)
-    }
-
-    /// Whether an earlier leader may have begun the item's turn. A failure may have moved its due time since.
-    pub(crate) fn suspects(&self, item: &Item) -> bool {
-        match item.scheduled.due_ms {
-            _ if item.scheduled.failures > 0 => true,
-            0 if item.name.is_none() => self.has_found(&item.key, &item.row),
-            due_ms => due_ms <= self.time_ms,
-        }
-    }
-}
-
-/// This leader's marks by their row, each with the processes that had ended before.
-pub(crate) type Marks = BTreeMap<Bytes, Vec<Process>>;
 
 /// Watches the items of one key.
 pub(crate) struct Watch {
@@ -99,7 +69,7 @@ impl Watch {
         let leader = Arc::clone(&self.leader);
         let may_be_held = item.name.is_some() || item.scheduled.failures > 0;
         let crashes = if may_be_held {
-            leader.read(|cached| failing::trouble(&leader.term, cached, &item.row)).await?.crashes
+            leader.read(|cached| items::trouble(&leader.term, cached, &item.row)).await?.crashes
         } else {
             0
         };
@@ -152,8 +122,7 @@ impl Watch {
         if let Some(marked) = item.filter(|_| running_on.is_some_and(|process| ended.contains(&process)))
             && let Some(item) = items.read(marked).await?
         {
-            let before =
-                leader.read(|cached| failing::trouble(&leader.term, cached, &item.row)).await?.crashes;
+            let before = leader.read(|cached| items::trouble(&leader.term, cached, &item.row)).await?.crashes;
             if before > 0 || ended.len() >= CRASHES_MAX as usize {
                 leader.submit(&mut leader.state(), vec![(row, None)], []);
                 return Ok(Some(Verdict::Hold(Box::new(item), before.saturating_add(1).max(CRASHES_MAX))));

@@ -3,7 +3,6 @@
 //! Each has a row in an index, so that a new leader knows them before their next retry. A row may outlive its item, because
 //! most turns would then pay for a lookup. The leader reads the index now and then, and deletes what is outdated.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,42 +10,22 @@ use bytes::Bytes;
 use keyed::Key;
 use netkernel::Responder;
 use netkernel::host::Limit;
-use shards::{Broken, Leadership, Unread};
+use shards::{Broken, Unread};
 
 use super::timers::BUSY_PAUSE;
 use super::{Retry, crashes};
+use crate::books::Cached;
+use crate::books::items::{Failure, trouble};
 use crate::error::Error;
+use crate::format::rows;
 use crate::format::rows::reminders::{
-    NEVER_MS, SET_ASIDE, Scheduled, Trouble, failing, parse_failing, parse_scheduled, scheduled,
+    NEVER_MS, Scheduled, Trouble, failing, parse_failing, parse_scheduled, scheduled,
 };
-use crate::format::rows::{self, Write};
 use crate::format::wire::{Reply, Retried};
+use crate::leader::Leader;
 use crate::leader::mailbox::{Advance, Room};
-use crate::leader::{Cached, Leader};
-use crate::status::{Failing, REPORTED_MAX};
-
-/// Why the turn of an item has not committed.
-pub(crate) enum Failure {
-    Turn(Error),
-    /// It sends to the first of these keys, whose inbox is full. That key waits for the others.
-    FullInbox(Vec<Key>),
-    /// It has ended this many processes while it was watched.
-    Crashes(u32),
-}
 
 impl Failure {
-    /// What a caller learns of it.
-    pub(crate) fn error(&self) -> Error {
-        match self {
-            Self::Turn(error) => error.clone(),
-            Self::FullInbox(_) => Error::Overloaded,
-            Self::Crashes(crashes) => Error::rolled_back(format_args!(
-                "the process ended during this turn {} times in a row, so it is held back",
-                crashes.saturating_add(1)
-            )),
-        }
-    }
-
     /// What an operator learns of it.
     pub(super) fn text(&self) -> String {
         let text = match self {
@@ -81,48 +60,6 @@ impl Failure {
             Self::Crashes(crashes) => Trouble { crashes, waits_for: Vec::new() },
         }
     }
-}
-
-/// Some of the failing items of one shard, by row.
-#[derive(Default)]
-pub(crate) struct Failures {
-    known: BTreeMap<Bytes, Failing>,
-    /// Where the next reading of the index begins.
-    pub(crate) next: Option<Bytes>,
-}
-
-impl Failures {
-    pub(crate) fn record(&mut self, row: &Bytes, item: &Scheduled) {
-        let Some((key, name)) = parse_scheduled(row) else { return };
-        // Many failures of one kind must not hide those of another.
-        let of_kind =
-            self.known.values().filter(|known| known.key.split('/').next() == Some(key.kind())).count();
-        if (of_kind < REPORTED_MAX && self.known.len() < 8 * REPORTED_MAX) || self.known.contains_key(row) {
-            let failing = Failing {
-                key: key.to_string(),
-                reminder: name.filter(|name| !name.starts_with(SET_ASIDE)).map(str::to_owned),
-                failures: item.failures,
-                error: item.last_error.clone().unwrap_or_default(),
-                is_set_aside: item.due_ms == NEVER_MS,
-            };
-            self.known.insert(row.clone(), failing);
-        }
-    }
-
-    /// Forgets the items that these writes replace or delete.
-    pub(crate) fn forget(&mut self, writes: &[Write]) {
-        self.known.retain(|row, _| writes.iter().all(|(written, _)| written != row));
-    }
-
-    pub(crate) fn list(&self) -> impl Iterator<Item = Failing> {
-        self.known.values().cloned()
-    }
-}
-
-/// What the index says of the item in `row`.
-pub(crate) fn trouble(term: &Leadership, cached: &Cached<'_>, row: &[u8]) -> Result<Trouble, Unread> {
-    let value = cached.bytes(&failing(row))?.filter(|value| !value.is_empty());
-    Ok(value.map(|value| term.health.decode(&value)).transpose()?.unwrap_or_default())
 }
 
 fn read_item(

@@ -9,8 +9,9 @@ use keyed::Key;
 use shards::{Broken, encode};
 
 use super::Retry;
-use super::failing::{self, Failure};
 use super::standby::ROLLBACK_PAUSE_MS;
+use crate::books::items::{self, Failure, Item};
+use crate::books::{Cached, Release};
 use crate::error::Error;
 use crate::format::rows::reminders::{
     NEVER_MS, SET_ASIDE, STANDBY_MS, Scheduled, failing as failing_row, message, parse_scheduled, reminder,
@@ -19,7 +20,7 @@ use crate::format::rows::reminders::{
 use crate::format::rows::transactions::Plan;
 use crate::format::rows::{self, Write};
 use crate::leader::mailbox::Advance;
-use crate::leader::{Cached, Leader, Release, State};
+use crate::leader::{Leader, State};
 use crate::messages::inbox;
 use crate::schedule;
 
@@ -38,31 +39,7 @@ pub(crate) struct Items {
     may_stand_by: bool,
 }
 
-/// A reminder or message, and its place.
-#[derive(Clone)]
-pub(crate) struct Item {
-    pub(crate) key: Key,
-    pub(crate) row: Bytes,
-    /// `None` for a message in the inbox.
-    pub(crate) name: Option<String>,
-    pub(crate) scheduled: Scheduled,
-}
-
 impl Plan {
-    /// The standby reminders that it sets.
-    pub(crate) fn standby_names(&self) -> impl Iterator<Item = &String> {
-        self.due_times.iter().filter(|(_, due_ms)| *due_ms == Some(STANDBY_MS)).map(|(name, _)| name)
-    }
-
-    /// Like [`Items::apply`], without the key's task.
-    pub(crate) fn apply(self, state: &mut State, key: &Key) -> Vec<Write> {
-        let Self { mut writes, earliest_ms, latest_set_ms, dequeued, shared, .. } = self;
-        earliest_ms.into_iter().for_each(|due_ms| state.timers.expect_due(due_ms));
-        dequeued.into_iter().chain(shared).for_each(|bytes| state.inboxes.dequeue(key, bytes));
-        writes.extend(latest_set_ms.and_then(|set_ms| state.timers.corrections.counted_from(set_ms)));
-        writes
-    }
-
     /// Deletes the messages that follow the one whose turn this is.
     pub(crate) fn share_turn(&mut self, messages: Vec<Item>) {
         for Item { row, scheduled, .. } in messages {
@@ -376,7 +353,7 @@ impl Items {
         let is_set_aside =
             retry.sets_aside(failures) && failure.is_own_fault() && self.can_set_aside(item).await?;
         let (mut state, before) =
-            leader.lock_with(|_, cached| failing::trouble(&leader.term, cached, &item.row)).await?;
+            leader.lock_with(|_, cached| items::trouble(&leader.term, cached, &item.row)).await?;
         let (mut plan, mut row) = (Plan::default(), item.row.clone());
         if is_set_aside {
             (new.due_ms, new.set_ms) = (NEVER_MS, None);

@@ -9,24 +9,11 @@ use shards::Broken;
 use shards::rows::Span;
 use tokio::time::Instant;
 
+use crate::books::problems::Overdue;
 use crate::format::rows::reminders::{SET_ASIDE, due, message, parse_scheduled, scheduled};
 use crate::format::rows::{end_of, parse_index};
 use crate::leader::Leader;
-use crate::status::{DueItem, Problem, REPORTED_MAX};
-
-/// Some of the overdue items of one shard, each with the moment at which it was first seen due.
-#[derive(Default)]
-pub(crate) struct Overdue(pub(crate) Vec<(DueItem, Instant)>);
-
-impl Overdue {
-    pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
-        self.0.iter().map(|(item, since)| Problem::Overdue {
-            key: item.key.clone(),
-            reminder: item.reminder.clone(),
-            waiting: since.elapsed(),
-        })
-    }
-}
+use crate::status::{DueItem, REPORTED_MAX};
 
 /// It measures the wait itself. A due time also lies far back after an outage or a jump of the clock, or if a turn has chosen so.
 pub(crate) async fn watch(leader: Arc<Leader>) -> Result<(), Broken> {

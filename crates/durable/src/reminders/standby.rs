@@ -8,9 +8,8 @@ use shards::Broken;
 
 use crate::format::rows;
 use crate::format::rows::reminders::{STANDBY_MS, due, parse_scheduled, reminder};
-use crate::leader::Leader;
 use crate::leader::mailbox::Advance;
-use crate::transactions::locks;
+use crate::leader::{Leader, reads};
 
 /// Makes those of earlier leaders due. The timers then wake their keys as there is room.
 pub(crate) async fn take_over(leader: Arc<Leader>) -> Result<(), Broken> {
@@ -27,7 +26,7 @@ async fn advance_prepared(
     (key, attempt): (Key, u64),
     name: String,
 ) -> Result<(), Broken> {
-    locks::await_free(&leader, vec![(key.clone(), attempt)]).await;
+    reads::await_free(&leader, vec![(key.clone(), attempt)]).await;
     let advance = Advance { from_ms: STANDBY_MS, to_ms: leader.term.clock.now().earliest_ms };
     leader.state().mailboxes.advance(&leader, &key, reminder(&key, &name), advance);
     Ok(())

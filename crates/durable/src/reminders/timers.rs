@@ -1,94 +1,18 @@
 //! Wakes keys when their reminders are due. Only the next page of the index is in memory.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use keyed::Key;
 use netkernel::host::Limit;
-use shards::{Broken, Gate};
-use tokio::sync::Notify;
+use shards::Broken;
 
-use super::clock::{self, Corrections};
+use super::clock;
+use crate::books::Cached;
+use crate::books::timers::CLOCK_CHECK;
 use crate::format::rows::reminders::{due, parse_scheduled};
 use crate::format::rows::{self, Row};
 use crate::leader::mailbox::Room;
-use crate::leader::{Cached, Leader, Release, State};
-
-/// How far the index of due times has been read.
-pub(crate) struct Timers {
-    /// The keys of all rows before this one have been woken, or skipped.
-    from: Bytes,
-    /// For each kind that is stalled, a key that was not woken and the first row that was skipped.
-    skipped: BTreeMap<String, (Key, Bytes)>,
-    /// When the task looks again, by the wall clock.
-    wakes_ms: u64,
-    /// A reminder is due before then.
-    alarm: Arc<Notify>,
-    pub(crate) corrections: Corrections,
-}
-
-impl Timers {
-    pub(crate) fn new(gate: &Gate<Release>) -> Result<Self, Broken> {
-        Ok(Self {
-            from: due(0, &[]),
-            skipped: BTreeMap::new(),
-            wakes_ms: 0,
-            alarm: Arc::default(),
-            corrections: Corrections::new(gate)?,
-        })
-    }
-
-    /// Makes sure that the items from this due time on are woken.
-    pub(crate) fn expect_due(&mut self, due_ms: u64) {
-        self.from = self.from.clone().min(due(due_ms, &[]));
-        if due_ms < self.wakes_ms {
-            self.wakes_ms = due_ms;
-            self.alarm.notify_one();
-        }
-    }
-
-    pub(crate) fn alarm(&self) -> Arc<Notify> {
-        Arc::clone(&self.alarm)
-    }
-
-    /// The first row of the index that is neither woken nor skipped.
-    pub(crate) fn position(&self) -> &Bytes {
-        &self.from
-    }
-
-    pub(crate) fn continue_at(&mut self, row: Bytes) {
-        self.from = row;
-    }
-
-    /// All that is due has been woken or skipped. Only an item that is due before `next_ms` sets off the alarm.
-    pub(crate) fn sleep_at(&mut self, row: Bytes, next_ms: Option<u64>) {
-        self.from = row;
-        self.wakes_ms = next_ms.unwrap_or(u64::MAX);
-    }
-
-    /// Passes over a row whose kind is stalled.
-    pub(crate) fn skip(&mut self, key: Key, row: Bytes) {
-        let (_, first) = self.skipped.entry(key.kind().to_owned()).or_insert((key, row.clone()));
-        *first = row.min(first.clone());
-    }
-
-    pub(crate) fn has_skipped(&self) -> bool {
-        !self.skipped.is_empty()
-    }
-
-    /// Goes back to the rows of the kinds that have room again.
-    pub(crate) fn return_to_skipped(&mut self, is_stalled: impl Fn(&Key) -> bool) {
-        self.skipped.retain(|_, (key, row)| {
-            let is_stalled = is_stalled(key);
-            if !is_stalled {
-                self.from = self.from.clone().min(row.clone());
-            }
-            is_stalled
-        });
-    }
-}
+use crate::leader::{Leader, State};
 
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     let alarm = leader.state().timers.alarm();
@@ -153,8 +77,6 @@ async fn wake_due(leader: &Arc<Leader>) -> Result<Option<Duration>, Broken> {
 }
 
 const PAGE_ROWS: Limit = Limit::new("rows of a page of due reminders", 256, 1);
-/// The wall clock may jump while the task sleeps.
-pub(super) const CLOCK_CHECK: Duration = Duration::from_secs(5);
 /// How long the leader's tasks wait while many keys that they have woken are still working.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(10);
 const STALLED_PAUSE: Duration = Duration::from_millis(250);

@@ -13,22 +13,16 @@ use shards::rows::Span;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::leader::{BATCH_EVENTS, store, with_consumers};
+use super::leader::{BATCH_EVENTS, store};
 use super::{Consume, Declared, Delivery};
-use crate::changes::consumers::{self, Scanned};
-use crate::changes::{scan, staging};
+use crate::books::streams::{Progress, with_consumers};
+use crate::books::{Cached, Release};
+use crate::changes::{consumers, scan};
 use crate::client::events::Event;
 use crate::format::rows::changes::{BATCHES_PER_PAGE, Subject};
 use crate::format::rows::streams::{Head, Place, StoredEvent, event};
 use crate::format::wire::Reply;
-use crate::leader::{Cached, Leader, Release, State};
-
-/// How far a consumer is after a delivery.
-#[derive(Debug, Clone)]
-pub(crate) enum Progress {
-    Events { next: Place, missed: u64 },
-    Scan(Scanned),
-}
+use crate::leader::{Leader, State, staging};
 
 /// `at` is the consumer's place among those of the stream.
 pub(super) async fn run(

@@ -7,13 +7,14 @@ use shards::Broken;
 use shards::rows::Span;
 
 use super::leader::BATCH_EVENTS;
+use crate::books::Cached;
 use crate::error::Error;
 use crate::format::rows::changes::Subject;
 use crate::format::rows::streams::event;
 use crate::format::rows::terms::TermId;
 use crate::format::wire::{Entries, Position, Reply};
 use crate::leader::reads::{self, Found};
-use crate::leader::{Cached, Leader, State};
+use crate::leader::{Leader, State};
 
 /// Replies with the events from a number on, or from the oldest.
 pub(crate) async fn answer(

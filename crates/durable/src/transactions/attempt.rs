@@ -10,7 +10,8 @@ use netkernel::host;
 use shards::{Failed, KeyHash, Route, Rule};
 use tokio::time::Instant;
 
-use super::home::{Held, PAUSE_MAX, Transaction};
+use super::home::{PAUSE_MAX, Transaction};
+use crate::books::transactions::Held;
 use crate::client::conclusion::Conclusion;
 use crate::client::{DeclaredTag, Target};
 use crate::error::Error;

@@ -10,12 +10,13 @@ use shards::Broken;
 use super::commit::Cause;
 use super::key::Active;
 use super::part::ready_reply;
+use crate::books::items::Item;
 use crate::error::Error;
 use crate::format::rows::transactions::TurnRecord;
 use crate::format::signed;
 use crate::format::wire::{Answered, Ask, AskTrailer, Message, TURN_BYTES_MAX, tagged, untagged};
 use crate::messages::calls;
-use crate::reminders::items::{Item, Wanted};
+use crate::reminders::items::Wanted;
 
 impl Ask {
     pub(super) fn of(item: &Item) -> Option<Self> {

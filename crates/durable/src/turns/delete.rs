@@ -6,7 +6,7 @@ use shards::{Broken, encode};
 
 use super::key::Active;
 use super::receipts::{Answer, RequestId};
-use crate::collections::garbage;
+use crate::books::collections;
 use crate::error::Error;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::turns::{Receipt, is_meaning, named_receipt, state};
@@ -28,8 +28,8 @@ impl Active {
         let row = state(self.key.as_str());
         let has_state = self.leader.read(|cached| cached.bytes(&row)).await?.is_some();
         // Without a state it may still have rows that were being put back.
-        if self.leader.read(|cached| garbage::may_have_rows(cached, &self.key)).await? {
-            record.writes.push(garbage::discard_collections(&self.leader.state().gate, &self.key));
+        if self.leader.read(|cached| collections::may_have_rows(cached, &self.key)).await? {
+            record.writes.push(collections::discard_collections(&self.leader.state().gate, &self.key));
         }
         if has_state {
             record.writes.push((row, None));

@@ -5,12 +5,11 @@ use shards::Broken;
 
 use super::commit::Cause;
 use super::key::Active;
+use crate::books::items::{Failure, Item};
 use crate::error::Error;
 use crate::format::wire::Ask;
 use crate::messages::calls;
 use crate::reminders::crashes::Verdict;
-use crate::reminders::failing::Failure;
-use crate::reminders::items::Item;
 use crate::turns::naming;
 
 impl Active {

@@ -16,7 +16,6 @@ mod naming;
 mod part;
 mod put_back;
 pub(crate) mod receipts;
-pub(crate) mod record;
 pub(crate) mod running;
 pub(crate) mod stored;
 pub(crate) mod tombstones;

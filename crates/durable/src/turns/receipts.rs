@@ -14,6 +14,7 @@ use netkernel::{Executed, Responder};
 use serde::Serialize;
 use shards::{Unread, encode};
 
+use crate::books::Cached;
 use crate::client::RETRY_TIME_MAX;
 use crate::error::Error;
 use crate::format::registers::without_names;
@@ -25,7 +26,7 @@ use crate::format::signed;
 use crate::format::wire::{Call, Decided, Identity, Part, Reply};
 use crate::kind::IDEMPOTENCY_TTL;
 use crate::leader::reads::{self, Found};
-use crate::leader::{Cached, Leader, State};
+use crate::leader::{Leader, State};
 use crate::schedule;
 
 /// Where the receipt of a call is kept.

@@ -8,12 +8,14 @@
 //! | such a marker, `0xFF`, `lease` | the expiring id that follows theirs. They become garbage when it expires |
 
 use bytes::Bytes;
+use genserver::Tagged;
 use keyed::Key;
 use serde::{Deserialize, Serialize};
 use shards::rows::Span;
 use values::stored::{self, Tree};
 
-use crate::format::encoding::ordered;
+use super::Expiring;
+use crate::format::encoding::{self, ordered};
 use crate::format::rows::{Row, Write, of_key, parse_keyed};
 
 /// What a state holds of a collection. The id is 0 until it has a row, and is never used again for its key.
@@ -111,6 +113,17 @@ const LEASE: &[u8] = b"\xFFlease";
 /// The write that has `from..until` deleted. No row may be written there again.
 pub(crate) fn garbage(from: &[u8], until: Bytes) -> Write {
     (ordered::joined(GARBAGE, from), Some(until))
+}
+
+/// The collection in a field, of the state in this value of an `S` row.
+pub(crate) fn header_in(row: &[u8], field: &str) -> Option<Header> {
+    let state = postcard::from_bytes::<Expiring<Tagged>>(row).ok()?.value;
+    let tree = Header::may_be_in(&state.body).then(|| encoding::tree_of(&state))??;
+    header_in_tree(&tree, field)
+}
+
+pub(crate) fn header_in_tree(state: &Tree, field: &str) -> Option<Header> {
+    Header::all_in(state).into_iter().find(|(path, _)| path == field).map(|(_, header)| header)
 }
 
 pub(crate) const GARBAGE: &[u8] = Row::Garbage.prefix();

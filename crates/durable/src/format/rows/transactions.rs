@@ -11,6 +11,7 @@ use bytes::Bytes;
 use keyed::Key;
 use serde::{Deserialize, Serialize};
 
+use super::reminders::STANDBY_MS;
 use crate::format::rows::{Row, Write};
 use crate::format::wire::{Attempt, Message};
 
@@ -92,6 +93,20 @@ pub(crate) fn decision(attempt: u64) -> Bytes {
 
 pub(crate) fn parse_decision(row: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(row.strip_prefix(Row::Decision.prefix())?.try_into().ok()?))
+}
+
+impl TurnRecord {
+    /// Whether it writes the state, a collection or an index.
+    pub(crate) fn changes_rows(&self) -> bool {
+        !self.writes.is_empty() || !matches!(self.fate, StateFate::Unchanged)
+    }
+}
+
+impl Plan {
+    /// The standby reminders that it sets.
+    pub(crate) fn standby_names(&self) -> impl Iterator<Item = &String> {
+        self.due_times.iter().filter(|(_, due_ms)| *due_ms == Some(STANDBY_MS)).map(|(name, _)| name)
+    }
 }
 
 /// Under which number `wire.lock` keeps the shape of these.

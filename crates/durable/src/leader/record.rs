@@ -5,20 +5,19 @@ use keyed::Key;
 use shards::Unread;
 use shards::rows::size;
 
-use crate::changes::turn::{self, Before, Outcome};
-use crate::collections::garbage;
+use super::{Leader, State, sending};
+use crate::books::feeds::{self, Before, Outcome};
+use crate::books::indexes::{self, Entries};
+use crate::books::items::Failure;
+use crate::books::outbox::Outgoing;
+use crate::books::{Cached, Release, collections, streams};
 use crate::format::rows::Write;
-use crate::format::rows::transactions::{StateFate, TurnRecord};
-use crate::indexes::{self, Entries};
-use crate::leader::{Cached, Leader, Release, State};
-use crate::messages::outbox::{self, Outgoing};
-use crate::reminders::failing::Failure;
-use crate::streams::leader as streams;
+use crate::format::rows::transactions::{Plan, StateFate, TurnRecord};
 
 /// A record with its places in the outbox, the streams and the indexes. [`apply`](Self::apply) it under the same lock.
 pub(crate) struct Planned<'a> {
     key: &'a Key,
-    pub(super) record: TurnRecord,
+    pub(crate) record: TurnRecord,
     outgoing: Outgoing,
     emitted: streams::Planned,
     indexed: indexes::Planned,
@@ -32,11 +31,6 @@ pub(crate) struct Replaced {
 }
 
 impl TurnRecord {
-    /// Whether it writes the state, a collection or an index.
-    pub(crate) fn changes_rows(&self) -> bool {
-        !self.writes.is_empty() || !matches!(self.fate, StateFate::Unchanged)
-    }
-
     pub(crate) fn read_replaced(
         &self,
         state: &State,
@@ -60,7 +54,7 @@ impl TurnRecord {
     }
 
     /// It fails if the outbox, an inbox or a stream has no room. `is_draining`: the turn takes a message from its own inbox.
-    pub(super) fn plan<'a>(
+    pub(crate) fn plan<'a>(
         self,
         leader: &Leader,
         state: &mut State,
@@ -104,11 +98,11 @@ impl TurnRecord {
             StateFate::Written { indexed: values, .. } => {
                 indexed = state.indexes.plan((key, &replaced.entries), values);
                 let outcome = Outcome::Written { writes: &self.writes, before: &replaced.before };
-                turn::plan(&leader.node, &state.streams, key, outcome, &mut emitted);
+                feeds::plan(&leader.node, &state.streams, key, outcome, &mut emitted);
             }
             StateFate::Deleted => {
                 replaced.entries.remove(key, &mut indexed.writes);
-                turn::plan(&leader.node, &state.streams, key, Outcome::Deleted, &mut emitted);
+                feeds::plan(&leader.node, &state.streams, key, Outcome::Deleted, &mut emitted);
             }
             StateFate::Unchanged => {}
         }
@@ -120,14 +114,14 @@ impl Planned<'_> {
     /// The size that counts towards the limit of a turn. 0 if the turn has changed nothing.
     ///
     /// The changes in its feeds never count. Index entries and the heads of streams count beyond [`ADDED_BYTES_MAX`].
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let Self { record, outgoing, emitted, .. } = self;
         let own = [&record.writes, &record.items.writes, &outgoing.writes, &emitted.events];
         let added = self.index_bytes() + size(&emitted.head_writes);
         own.into_iter().map(|writes| size(writes)).sum::<usize>() + added.saturating_sub(ADDED_BYTES_MAX)
     }
 
-    pub(super) fn index_bytes(&self) -> usize {
+    pub(crate) fn index_bytes(&self) -> usize {
         size(&self.indexed.writes)
     }
 
@@ -148,15 +142,26 @@ impl Planned<'_> {
         if !record.writes.is_empty() {
             state.followers.wake(key);
         }
-        if record.writes.iter().any(|(row, value)| value.is_none() || garbage::is_garbage(row)) {
+        if record.writes.iter().any(|(row, value)| value.is_none() || collections::is_garbage(row)) {
             state.unreadable.forget(key);
         }
         state.failing.forget(&record.items.writes);
-        let (sent, forwards) = outbox::send_from(leader, state, (key, &record), outgoing);
+        let (sent, forwards) = sending::send_from(leader, state, (key, &record), outgoing);
         writes.extend(record.writes.into_iter().chain(record.items.apply(state, key)).chain(sent));
         writes.extend(state.indexes.apply(&leader.node, key.kind(), indexed));
         writes.extend(state.streams.apply(key, emitted, &mut state.unreadable));
         releases.extend(forwards);
+    }
+}
+
+impl Plan {
+    /// Updates the timers and the inboxes, and returns its writes. Submit them under the same lock.
+    pub(crate) fn apply(self, state: &mut State, key: &Key) -> Vec<Write> {
+        let Self { mut writes, earliest_ms, latest_set_ms, dequeued, shared, .. } = self;
+        earliest_ms.into_iter().for_each(|due_ms| state.timers.expect_due(due_ms));
+        dequeued.into_iter().chain(shared).for_each(|bytes| state.inboxes.dequeue(key, bytes));
+        writes.extend(latest_set_ms.and_then(|set_ms| state.timers.corrections.counted_from(set_ms)));
+        writes
     }
 }
 

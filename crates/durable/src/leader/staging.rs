@@ -7,11 +7,11 @@ use bytes::Bytes;
 use netkernel::host::{self, Limit};
 use shards::{Broken, Gate};
 
+use crate::books::Release;
 use crate::format::rows::changes::Subject;
 use crate::format::rows::streams::{Head, event, parse_event};
 use crate::format::rows::{Row, Write};
 use crate::format::wire::TURN_BYTES_MAX;
-use crate::leader::Release;
 
 /// Never stored. The entry that makes staged changes visible deletes it, so a consumer can wait for that entry.
 pub(crate) const PUBLISHED: Bytes = Bytes::from_static(Row::Event.prefix());
@@ -45,7 +45,7 @@ pub(crate) fn remove_strays(gate: &mut Gate<Release>, feed: &str, head: &Head) -
     Ok(())
 }
 
-pub(super) const ENTRY_BYTES: Limit = Limit::new("bytes of a turn with its changes", TURN_BYTES_MAX, 600);
+pub(crate) const ENTRY_BYTES: Limit = Limit::new("bytes of a turn with its changes", TURN_BYTES_MAX, 600);
 /// More than an entry has rows.
 const STRAYS_MAX: u64 = 1 << 32;
 const PAGE_ROWS: usize = 1_024;

@@ -5,15 +5,14 @@ use keyed::Key;
 use netkernel::host;
 use shards::{Unread, encode};
 
-use super::header_in;
+use super::Cached;
+use super::streams::{Planned, Streams};
 use crate::format::encoding::ordered;
 use crate::format::rows::Write;
 use crate::format::rows::changes::{Backfill, StoredChange, Subject, backfill};
-use crate::format::rows::collections::{Header, elements};
+use crate::format::rows::collections::{Header, elements, header_in};
 use crate::format::rows::turns::state as state_row;
-use crate::leader::Cached;
 use crate::node::Node;
-use crate::streams::leader::{Planned, Streams};
 
 /// What has happened to a key.
 #[derive(Clone, Copy)]
