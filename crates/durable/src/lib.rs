@@ -68,6 +68,7 @@ mod restore;
 mod schedule;
 mod server;
 mod service;
+mod serving;
 mod state;
 mod status;
 mod store;

@@ -16,9 +16,9 @@ use crate::client::Client;
 use crate::client::caller::Caller;
 use crate::error::SpawnError;
 use crate::kind::Kind;
-use crate::leader::Leaders;
 use crate::node::Node;
 use crate::registers;
+use crate::serving::Leaders;
 use crate::status::Status;
 use crate::store::Store;
 

@@ -7,9 +7,9 @@ use shards::{Archive, FactorError, Host, Recovery, SplitError};
 
 use crate::client::caller::Caller;
 use crate::error::Error;
-use crate::leader::Leaders;
 use crate::node::Node;
 use crate::past::{self, Chosen, Past, PastError};
+use crate::serving::Leaders;
 use crate::status::{DueItem, Status};
 
 /// The durable store on a node that keeps replicas. It dereferences to its [`Caller`]. Cloning is cheap.

@@ -337,7 +337,7 @@ mod tests {
     use super::*;
     use crate::format::registers::Register;
     use crate::kind::Kind;
-    use crate::leader::testing::{key_in, with_leader};
+    use crate::serving::testing::{key_in, with_leader};
 
     #[test]
     fn a_turn_before_the_check_removes_the_fingerprints_of_other_functions() {

@@ -64,7 +64,7 @@ const PAGE_ROWS_MAX: usize = 1_024;
 
 #[cfg(test)]
 mod tests {
-    use crate::leader::testing::with_leader;
+    use crate::serving::testing::with_leader;
 
     #[test]
     #[should_panic = "no row is read from disk under a shard's lock"]

@@ -106,7 +106,7 @@ mod tests {
 
     use super::*;
     use crate::format::rows::reminders::{NEVER_MS, Scheduled, reminder, reschedule};
-    use crate::leader::testing::{key_in, with_leader};
+    use crate::serving::testing::{key_in, with_leader};
 
     #[test]
     fn items_that_nothing_wakes_are_reported_until_they_have_had_their_turn() {

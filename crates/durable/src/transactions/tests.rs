@@ -14,7 +14,7 @@ use crate::format::refusals::Refusals;
 use crate::format::wire::{Attempt, Call, Identity, Operation, Part, Ran};
 use crate::leader::Leader;
 use crate::leader::record::Replaced;
-use crate::leader::testing::{key_in, with_leader};
+use crate::serving::testing::{key_in, with_leader};
 
 fn read() -> Tagged {
     Tagged { tag: "$register get".to_owned(), version: 1, body: Bytes::new() }

@@ -8,7 +8,7 @@ use crate::client::caller::Caller;
 use crate::format::registers::Register;
 use crate::format::wire::BackupStep;
 use crate::kind::Kind;
-use crate::leader::testing::{key_in, with_leader};
+use crate::serving::testing::{key_in, with_leader};
 
 /// No server handles it, so it stays in its inbox.
 fn message(to: &Key, bytes: usize) -> Message {

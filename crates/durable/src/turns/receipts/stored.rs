@@ -3,7 +3,7 @@
 use keyed::Key;
 
 use super::*;
-use crate::leader::testing::with_leader;
+use crate::serving::testing::with_leader;
 
 fn call(identity: Identity, body: Bytes) -> Call {
     let message = Tagged { tag: "m".to_owned(), version: 1, body };

@@ -7,9 +7,10 @@ use std::time::Duration;
 use shards::{Application, Broken, Leadership, Serving, ShardId, Splitting};
 use tokio::time::Instant;
 
-use super::{Leader, outlook, start};
+use super::{outlook, start};
 use crate::catalog;
 use crate::collections::garbage;
+use crate::leader::Leader;
 use crate::node::Node;
 use crate::reminders::{crashes, overdue};
 use crate::status::{DueItem, Problem, Status};

@@ -116,7 +116,7 @@ const PAGE_ROWS: Limit = Limit::new("rows of a page of a backup", 4_096, 1);
 mod tests {
     use super::*;
     use crate::format::wire::Operation;
-    use crate::leader::testing::with_leader;
+    use crate::serving::testing::with_leader;
 
     #[test]
     fn a_reader_of_0_1_2_is_rejected_with_the_way_to_upgrade() {

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use netkernel::Responder;
 
-use super::mailbox::{self, Job};
-use super::{Leader, State, backups, catalog, queries, reads};
+use super::{backups, catalog, queries};
 use crate::books::Cached;
 use crate::changes::{consumers, readers};
 use crate::collections::leader as collections;
 use crate::error::Error;
 use crate::format::wire::{Operation, Reply, Table, declared_tags};
+use crate::leader::mailbox::{self, Job};
+use crate::leader::{Leader, State, reads};
 use crate::messages::{flush, inbox, search};
 use crate::registers::{feed, merging};
 use crate::reminders::failing;

@@ -10,14 +10,14 @@ use netkernel::Responder;
 use shards::Broken;
 use shards::rows::{Page, Span};
 
-use super::reads::{self, Found};
-use super::{Leader, State};
 use crate::books::Cached;
 use crate::format::encoding;
 use crate::format::rows::reminders::{Scheduled, parse_scheduled, scheduled};
 use crate::format::rows::turns::state;
 use crate::format::rows::{self, Expiring};
 use crate::format::wire::{Details, Reply};
+use crate::leader::reads::{self, Found};
+use crate::leader::{Leader, State};
 use crate::status::{Inspected, Pending};
 
 pub(super) fn scan(

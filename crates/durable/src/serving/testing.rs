@@ -8,10 +8,11 @@ use genserver::System;
 use keyed::Key;
 use shards::{Application, Broken, Host, Leadership, Serving, ShardId};
 
-use super::{Leader, start};
+use super::start;
 use crate::client::Client;
 use crate::client::caller::Caller;
 use crate::decoders::node::{self, Alone, DATA_DIR};
+use crate::leader::Leader;
 use crate::node::Node;
 use crate::registers;
 use crate::sync::locked;

@@ -9,9 +9,6 @@ use shards::rows::{Page, Span};
 use shards::{Broken, Unread};
 use tokio::time::Instant;
 
-use super::clean_up::{self, Chore};
-use super::record::Replaced;
-use super::{Leader, State, mailbox};
 use crate::books::{Cached, collections};
 use crate::changes::epochs;
 use crate::format::rows::collections::{elements, parse_lease};
@@ -19,6 +16,9 @@ use crate::format::rows::reminders::scheduled;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::turns::parse_state;
 use crate::format::rows::{self, Expiring, Row, Write};
+use crate::leader::clean_up::{self, Chore};
+use crate::leader::record::Replaced;
+use crate::leader::{Leader, State, mailbox};
 use crate::reminders::failing;
 use crate::schedule;
 

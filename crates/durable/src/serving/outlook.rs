@@ -5,10 +5,10 @@ use std::time::Duration;
 use shards::Broken;
 use tokio::time::Instant;
 
-use super::Leader;
 use super::expiry::EXPIRY_PERIOD;
 use crate::format::rows::reminders::{STANDBY_MS, due, parse_scheduled};
 use crate::format::rows::{self, Row};
+use crate::leader::Leader;
 use crate::reminders::overdue;
 
 /// Whether a commit, a message, a transaction or a batch of events is under way.

@@ -10,7 +10,7 @@ use keyed::Key;
 use shards::rows::Span;
 use shards::{Addressee, Broken, KeyHash, Owner, Owners, Splitting};
 
-use super::{Leader, Leaders, reads};
+use super::Leaders;
 use crate::client::transaction::lock_order;
 use crate::format::encoding::ordered;
 use crate::format::rows::changes::parse_backfill;
@@ -19,6 +19,7 @@ use crate::format::rows::messages::outbox;
 use crate::format::rows::turns::parse_tombstone;
 use crate::format::rows::{Row, parse_keyed};
 use crate::format::wire::{BackupStep, MessagePlace, Operation, Table};
+use crate::leader::{Leader, reads};
 
 impl Splitting for Leaders {
     fn owners(&self, rows: &dyn Fn(&[u8]) -> Result<Vec<(Bytes, Bytes)>, Broken>) -> Result<Owners, Broken> {
