@@ -1,6 +1,8 @@
 //! Kinds of durable servers: their first states, indexes and settings.
 
 mod any;
+pub(crate) mod index;
+mod retry;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -13,13 +15,14 @@ use serde::Serialize;
 use values::cbor::Ignored;
 use values::signature::Structure;
 
-pub(crate) use self::any::{AnyKind, TypedHeaders, decode};
+pub(crate) use self::any::{AnyKind, TypedHeaders, Unsound, decode};
 use self::any::{Untyped, decode_whole};
+use self::index::{Function, IndexValues};
+pub use self::retry::Retry;
+use crate::build_id::build_of_program;
 use crate::client::TIMEOUT_MAX;
 use crate::format::encoding::trust::Trust;
 use crate::format::sort_key::MapKey;
-use crate::indexes::function::{Function, IndexValues};
-use crate::reminders::Retry;
 use crate::server::JsonCheck;
 
 /// Configures a kind of durable servers. A closure is enough: `|key: &str| Account::default()`.
@@ -114,7 +117,7 @@ impl Options {
         if self.check_cast.is_some() {
             return None;
         }
-        self.build.clone().or_else(crate::build_of_program)
+        self.build.clone().or_else(build_of_program)
     }
 
     /// Begins the check of a cast from outside, if it is for a server in another language.

@@ -33,21 +33,26 @@
 #[cfg(test)]
 extern crate self as durable;
 
+mod activity;
 mod books;
+mod budget;
 mod build_id;
 mod catalog;
 mod changes;
 mod client;
 mod collections;
+mod consumers;
 #[cfg(test)]
 mod corpus;
 #[cfg(test)]
 #[path = "../tests/decoders/mod.rs"]
 mod decoders;
 mod effects;
+mod elements;
 mod error;
 #[doc(hidden)]
 pub mod export;
+mod feed;
 mod first_state;
 mod format;
 #[doc(hidden)]
@@ -72,6 +77,7 @@ mod serving;
 mod state;
 mod status;
 mod store;
+mod stream;
 mod streams;
 mod sync;
 #[doc(hidden)]
@@ -83,7 +89,7 @@ mod version;
 #[doc(hidden)]
 pub use build_id::build_of_program;
 pub use catalog::{Catalog, ConsumerInfo, IndexInfo, KindInfo, StreamInfo};
-pub use changes::declaration::{Changes, Feed};
+
 pub use client::address::{Durable, DurableAddr};
 pub use client::backup::Backup;
 pub use client::call::DurableCall;
@@ -111,17 +117,19 @@ pub use collections::is_named_form;
 pub use collections::{Log, Map, Rows};
 pub use effects::{Committed, DurableCx};
 pub use error::{Error, SpawnError};
+pub use feed::Feed;
 pub use format::backup::Contents;
 #[doc(hidden)]
 pub use format::wire::Answered;
 pub use genserver;
 #[doc(hidden)]
-pub use indexes::function::IndexValues;
-pub use kind::Kind;
+pub use kind::index::IndexValues;
+pub use kind::{Kind, Retry};
 pub use member::Member;
+pub use names::Changes;
 pub use netkernel;
 pub use past::{Chosen, Difference, Past, PastError, PastKey};
-pub use reminders::Retry;
+
 pub use restore::{RestoreError, restore};
 pub use schedule::{Schedule, ScheduleError};
 pub use service::{Parts, Service};
@@ -134,7 +142,7 @@ pub use shards::{
 };
 pub use status::{Collection, Counts, DueItem, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::Store;
-pub use streams::{Batch, Stream, WhenFull};
+pub use stream::{Batch, Stream, WhenFull};
 #[doc(hidden)]
 pub use values::keys::sorting::stored_key;
 pub use values::keys::sorting::{AsStored, ByNumber, ByTime, Descending};
@@ -147,7 +155,7 @@ pub use version::Version;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::client::barrier::{InTurn, with_requests, without_requests};
-    pub use crate::turns::tombstones::{leave_tombstone, read_tombstone};
+    pub use crate::effects::tombstones::{leave_tombstone, read_tombstone};
 }
 
 /// `#[server]`, `#[derive(Wire)]` and `#[derive(SortKey)]`, for a program that depends on this crate and not on `clusterluck`.

@@ -5,19 +5,18 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
 use keyed::Key;
 use shards::rows::Span;
-use shards::{Clock, KeyHash, Unread};
+use shards::{Clock, KeyHash};
 
-use crate::books::Cached;
+use crate::activity::Activity;
 use crate::client::Client;
 use crate::format::encoding::ordered;
 use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Expiring, Page, turns};
 use crate::format::value_type::ValueType;
 use crate::leader::Leader;
-use crate::turns::running::Activity;
+use crate::leader::rows::cached_page;
 
 /// What the effects and the collections of one loaded server share.
 ///
@@ -123,15 +122,6 @@ impl Link {
         }
         std::future::pending().await
     }
-}
-
-/// A small map is read through its leader's cache, which saves most changes of thread and takes no further memory.
-fn cached_page(cached: &Cached<'_>, span: &Span, limit: usize, keys: usize) -> Result<Page, Unread> {
-    if keys > 1 {
-        return cached.scan(&span.from, &span.until, limit);
-    }
-    let row = cached.bytes(&span.from)?.map(|value| (span.from.clone(), Bytes::copy_from_slice(&value)));
-    Ok(Page { rows: Vec::from_iter(row), next: None })
 }
 
 /// The rows of a larger map would only evict those of other keys.

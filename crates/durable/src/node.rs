@@ -11,6 +11,7 @@ use netkernel::Net;
 use netkernel::host::{Tasks, watch};
 use tokio::sync::{Mutex, mpsc};
 
+use crate::build_id::build_of_program;
 use crate::client::Client;
 use crate::effects::Publication;
 use crate::error::{Error, SpawnError};
@@ -22,7 +23,7 @@ use crate::format::value_type::ValueType;
 use crate::kind::{AnyKind, INBOX};
 use crate::log_limit::LogLimit;
 use crate::status::{Collection, Counts, StoredState};
-use crate::streams::Declared;
+use crate::stream::Declared;
 use crate::sync::locked;
 
 pub(crate) struct Node {
@@ -77,7 +78,7 @@ impl Node {
         }
         SpawnError::check_names(how.indexes())?;
         // The program's file is read now, and not while the node serves a report or a turn.
-        drop(crate::build_of_program());
+        drop(build_of_program());
         for index in how.indexes() {
             if let Some(fingerprint) = how.fingerprint(index) {
                 locked(&self.client.indexes)
@@ -141,7 +142,7 @@ impl Node {
 
     pub(crate) fn add_registers(&self, name: &'static str, of: ValueType) {
         // The program's file is read now, and not in a turn.
-        drop(crate::build_of_program());
+        drop(build_of_program());
         locked(&self.register_types).insert(name, of);
     }
 

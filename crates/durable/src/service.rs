@@ -21,6 +21,7 @@ use crate::registers;
 use crate::serving::Leaders;
 use crate::status::Status;
 use crate::store::Store;
+use crate::stream::Stream;
 
 /// This layer on one node. Clones share it. Nothing runs until the store is [opened](Self::open).
 ///
@@ -112,7 +113,7 @@ impl Service {
 
     /// As [`EventStream::declare`](crate::names::EventStream::declare), for a name that is known only at run time.
     #[doc(hidden)]
-    pub fn declare_stream<E>(&self, name: &str, stream: crate::Stream<E>) -> Result<(), SpawnError> {
+    pub fn declare_stream<E>(&self, name: &str, stream: Stream<E>) -> Result<(), SpawnError> {
         self.0.node.add_stream(name, stream.declared)
     }
 

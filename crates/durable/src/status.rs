@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 use shards::{ArchiveStatus, DiskStatus, ShardStatus};
 
 use crate::catalog::StreamInfo;
-use crate::format::rows::collections::Header;
-use crate::format::rows::reminders::{NEVER_MS, SET_ASIDE, STANDBY_MS};
-use crate::schedule::since_1970;
 
 /// The store, as one node sees it. Its data about other nodes is up to half a second old.
 #[derive(Debug, Clone, Default)]
@@ -384,17 +381,6 @@ pub struct Collection {
     pub first: u64,
 }
 
-impl Collection {
-    pub(crate) fn of(field: String, header: Header) -> Self {
-        match header {
-            Header::Log { first, next, .. } => {
-                Self { field, is_log: true, len: next.saturating_sub(first), first }
-            }
-            Header::Map { len, .. } => Self { field, is_log: false, len, first: 0 },
-        }
-    }
-}
-
 /// The state of a key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -432,16 +418,6 @@ pub struct Pending {
     /// The message. `None` if it is too large, or was stored without field names.
     #[serde(skip)]
     pub json: Option<String>,
-}
-
-impl Pending {
-    /// Recognises an item that is set aside. A leader sends it as it is stored.
-    pub(crate) fn interpret(&mut self) {
-        self.reminder.take_if(|name| name.starts_with(SET_ASIDE));
-        self.is_set_aside =
-            self.due.take_if(|due| since_1970(*due) == Duration::from_millis(NEVER_MS)).is_some();
-        self.due.take_if(|due| since_1970(*due) == Duration::from_millis(STANDBY_MS));
-    }
 }
 
 /// How many problems of one kind each shard reports. That is enough for an operator to find the cause.

@@ -21,7 +21,7 @@ use crate::format::rows::transactions::Emitted;
 use crate::format::rows::{self, Row, Write};
 use crate::node::Node;
 use crate::status::Problem;
-use crate::streams::{Declared, WhenFull};
+use crate::stream::{Declared, WhenFull};
 
 /// The streams that a shard has events of, by name.
 #[derive(Default)]

@@ -16,7 +16,7 @@ use crate::format::rows::turns::state as state_row;
 use crate::format::rows::{self, Row};
 use crate::leader::Leader;
 use crate::leader::staging::ENTRY_BYTES;
-use crate::streams::leader::store;
+use crate::streams::store;
 
 /// It waits for a commit after as many bytes as a turn adds, so that turns wait behind no more.
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {

@@ -24,8 +24,8 @@ use crate::error::Error;
 use crate::format::rows::changes::{Scan, ScanPosition, ScanStage, StoredFeed, Subject};
 use crate::format::wire::{Operation, Reply};
 use crate::leader::Leader;
-use crate::streams::Delivery;
-use crate::streams::leader::store;
+use crate::stream::Delivery;
+use crate::streams::store;
 
 /// The next committed page of a scan that [has work](ScanStage::has_work), or its end. `version` is the feed's.
 pub(crate) async fn next_delivery(

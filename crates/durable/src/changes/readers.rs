@@ -18,7 +18,7 @@ use crate::format::wire::{FeedPage, FeedRead, Position, Reply};
 use crate::leader::reads::{self, Found};
 use crate::leader::terms::Witnessed;
 use crate::leader::{Leader, State};
-use crate::streams::leader::{BATCH_EVENTS, store};
+use crate::streams::{BATCH_EVENTS, store};
 
 pub(crate) async fn answer(
     leader: Arc<Leader>,

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use genserver::signature::{Signature, Signatures};
@@ -12,21 +13,21 @@ use genserver::{
 use keyed::Key;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use shards::StoreInfo;
+use shards::{KeyHash, StoreInfo};
 use values::stored;
 
-use crate::client::Target;
 use crate::client::call::{Decode, DurableCall};
 use crate::client::follow::Follower;
 use crate::client::query::Query;
 use crate::client::scan::{Keys, Scan};
-use crate::client::{Client, DeclaredTag};
+use crate::client::{Client, DeclaredTag, Target};
 use crate::error::Error;
 use crate::format::refusals::Refusals;
+use crate::format::rows::reminders::{NEVER_MS, SET_ASIDE, STANDBY_MS};
 use crate::format::sort_key::MapKey;
 use crate::format::wire::{Delete, Details, Discard, Operation, Retried, Table};
+use crate::schedule::since_1970;
 use crate::status::{Inspected, Pending};
-use shards::KeyHash;
 
 /// A kind of durable servers, with one server for each key. Cloning is cheap.
 pub struct Durable<S> {
@@ -383,5 +384,15 @@ impl<S> fmt::Debug for Durable<S> {
 impl<S> fmt::Debug for DurableAddr<S> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_tuple("DurableAddr").field(&self.key()).finish()
+    }
+}
+
+impl Pending {
+    /// Recognises an item that is set aside. A leader sends it as it is stored.
+    pub(crate) fn interpret(&mut self) {
+        self.reminder.take_if(|name| name.starts_with(SET_ASIDE));
+        self.is_set_aside =
+            self.due.take_if(|due| since_1970(*due) == Duration::from_millis(NEVER_MS)).is_some();
+        self.due.take_if(|due| since_1970(*due) == Duration::from_millis(STANDBY_MS));
     }
 }

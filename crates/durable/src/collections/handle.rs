@@ -16,13 +16,13 @@ use values::stored;
 use super::elements;
 use super::gaps::Gaps;
 use super::pending::Pending;
+use crate::budget;
 use crate::error::Error;
 use crate::format::encoding::{self, ordered};
 use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Page};
 use crate::link::Link;
 use crate::sync::locked;
-use crate::turns::budget;
 
 /// A collection of any type. The server's task holds a clone, to take the changes when a turn ends.
 #[derive(Clone)]

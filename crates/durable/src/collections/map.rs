@@ -16,6 +16,7 @@ use values::stored::Place;
 use super::elements;
 use super::handle::Handle;
 use super::range::Rows;
+use crate::error::Error;
 use crate::format::encoding::ordered;
 use crate::format::encoding::trust::Trust;
 use crate::format::rows::collections::Header;
@@ -135,7 +136,7 @@ impl<K: MapKey + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> 
                 let place = if was_read { Place::Value } else { Place::Nested };
                 match elements::replace(place, old, &value) {
                     Ok(full) => encoded = full,
-                    Err(reason) => return self.handle.fail(crate::Error::rolled_back(reason)).await,
+                    Err(reason) => return self.handle.fail(Error::rolled_back(reason)).await,
                 }
             }
         }
@@ -224,7 +225,7 @@ impl<K: MapKey + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> 
     async fn or_fail<T>(&self, result: Result<T, String>) -> T {
         match result {
             Ok(value) => value,
-            Err(reason) => self.handle.fail(crate::Error::rolled_back(reason)).await,
+            Err(reason) => self.handle.fail(Error::rolled_back(reason)).await,
         }
     }
 }

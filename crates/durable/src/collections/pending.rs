@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 
-use crate::turns::budget;
+use crate::budget;
 
 /// By ordered key. `None` deletes a stored row. They count towards the running turn's [`budget`].
 #[derive(Default)]

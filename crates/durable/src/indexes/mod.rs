@@ -5,7 +5,6 @@
 
 pub(crate) mod build;
 mod check;
-pub(crate) mod function;
 
 use bytes::Bytes;
 use shards::Unread;

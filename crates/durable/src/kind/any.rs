@@ -10,6 +10,7 @@ use values::signature::Structure;
 use values::stored::unknown::Unknown;
 use values::stored::{self, forms};
 
+use super::index::Function;
 use super::{Kind, Options};
 use crate::collections::row_type::RowType;
 use crate::collections::{Handle, in_state};
@@ -21,11 +22,9 @@ use crate::format::encoding::layout::Layout;
 use crate::format::rows::collections::Header;
 use crate::format::rows::indexes::Fingerprint;
 use crate::format::rows::transactions::Values;
-use crate::indexes::function::Function;
 use crate::link::Link;
 use crate::server::{Server, contain};
 use crate::state::State;
-use crate::turns::stored::Unsound;
 
 /// A kind of any type. Most of its methods are those of `dyn AnyKind`, and so are compiled once.
 pub(crate) trait AnyKind: Send + Sync {
@@ -375,4 +374,13 @@ pub(super) fn decode_whole<T: Wire>(system: &System, stored: &Tagged) -> Result<
     unknown.map_or(Ok(state), |name| {
         Err(format!("the upgrade would lose the field `{name}`: add it to the old type"))
     })
+}
+
+/// Why a stored state cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unsound {
+    #[error("its state cannot be read: {0}")]
+    Unreadable(String),
+    #[error("the index `{name}` has failed: {reason}")]
+    Index { name: String, reason: String },
 }

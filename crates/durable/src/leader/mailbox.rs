@@ -14,13 +14,13 @@ use netkernel::trace::Trace;
 use tokio::time::Instant;
 
 use super::{LEADER_CHANGED, Leader};
+use crate::activity::Activity;
 use crate::error::Error;
 use crate::format::rows::turns::SlotCall;
 use crate::format::signed;
 use crate::format::wire::{self, Call, Delete, Discard, Identity, Ran, Reply};
 use crate::status::{Problem, REPORTED_MAX};
 use crate::turns::key;
-use crate::turns::running::Activity;
 
 pub(crate) struct Mailboxes {
     active: HashMap<Key, Mailbox>,

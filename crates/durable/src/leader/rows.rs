@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
+use shards::rows::Span;
 use shards::{Broken, Loader, Locked, Unread};
 
 use super::{Leader, State};
 use crate::books::Cached;
+use crate::format::rows::Page;
 
 impl Leader {
     /// Takes the lock, and reads rows under it. The result is current until the guard is dropped.
@@ -58,6 +60,20 @@ impl Leader {
     pub(crate) fn prefetch(&self, rows: Vec<Bytes>) -> impl Future<Output = Result<(), Broken>> + use<> {
         self.state().gate.prefetch(rows)
     }
+}
+
+/// A small map is read through its leader's cache, which saves most changes of thread and takes no further memory.
+pub(crate) fn cached_page(
+    cached: &Cached<'_>,
+    span: &Span,
+    limit: usize,
+    keys: usize,
+) -> Result<Page, Unread> {
+    if keys > 1 {
+        return cached.scan(&span.from, &span.until, limit);
+    }
+    let row = cached.bytes(&span.from)?.map(|value| (span.from.clone(), Bytes::copy_from_slice(&value)));
+    Ok(Page { rows: Vec::from_iter(row), next: None })
 }
 
 const PAGE_ROWS_MAX: usize = 1_024;

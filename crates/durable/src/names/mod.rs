@@ -34,6 +34,8 @@
 //!
 //! A name has 1 to 64 bytes without `/`, and does not begin with `$`. In a constant, any other name is a compile error.
 
+mod changes;
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -42,18 +44,24 @@ use genserver::{Cx, GenServer, Routes, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use crate::changes::declaration::Changes;
+pub use self::changes::Changes;
 use crate::client::Client;
+use crate::client::address::Durable;
+use crate::client::caller::Caller;
+use crate::client::events::Events;
+use crate::client::follow::Follower;
 pub use crate::client::query::ParsedPrefix;
-use crate::effects::emit_checked;
+use crate::client::query::Query;
+use crate::client::registers::Registers;
+use crate::collections::{Log, Map};
+use crate::effects::{DurableCx, emit_checked};
+use crate::error::SpawnError;
 pub use crate::format::sort_key::{ElementText, HasOrder, MapKey, Ordered, SortKey, Unordered};
 use crate::format::value_type::ValueType;
-use crate::indexes::function::Function;
-use crate::kind::AnyKind;
-use crate::{
-    Caller, Durable, DurableCx, Events, Follower, Kind, Log, Map, Query, Registers, Service, SpawnError,
-    Stream,
-};
+use crate::kind::index::Function;
+use crate::kind::{AnyKind, Kind};
+use crate::service::Service;
+use crate::stream::Stream;
 
 /// A constant that `get` turns into a handle.
 #[diagnostic::on_unimplemented(

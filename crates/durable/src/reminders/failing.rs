@@ -12,8 +12,8 @@ use netkernel::Responder;
 use netkernel::host::Limit;
 use shards::{Broken, Unread};
 
+use super::crashes;
 use super::timers::BUSY_PAUSE;
-use super::{Retry, crashes};
 use crate::books::Cached;
 use crate::books::items::{Failure, trouble};
 use crate::error::Error;
@@ -22,6 +22,7 @@ use crate::format::rows::reminders::{
     NEVER_MS, Scheduled, Trouble, failing, parse_failing, parse_scheduled, scheduled,
 };
 use crate::format::wire::{Reply, Retried};
+use crate::kind::Retry;
 use crate::leader::Leader;
 use crate::leader::mailbox::{Advance, Room};
 

@@ -8,7 +8,6 @@ use genserver::Tagged;
 use keyed::Key;
 use shards::{Broken, encode};
 
-use super::Retry;
 use super::standby::ROLLBACK_PAUSE_MS;
 use crate::books::items::{self, Failure, Item};
 use crate::books::{Cached, Release};
@@ -19,6 +18,7 @@ use crate::format::rows::reminders::{
 };
 use crate::format::rows::transactions::Plan;
 use crate::format::rows::{self, Write};
+use crate::kind::Retry;
 use crate::leader::mailbox::Advance;
 use crate::leader::{Leader, State};
 use crate::messages::inbox;

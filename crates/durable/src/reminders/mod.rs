@@ -5,8 +5,5 @@ pub(crate) mod crashes;
 pub(crate) mod failing;
 pub(crate) mod items;
 pub(crate) mod overdue;
-mod retry;
 pub(crate) mod standby;
 pub(crate) mod timers;
-
-pub use self::retry::Retry;

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{outlook, start};
 use crate::catalog;
-use crate::collections::garbage;
+use crate::elements::garbage;
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::reminders::{crashes, overdue};

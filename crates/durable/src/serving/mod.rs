@@ -29,15 +29,14 @@ use shards::{Broken, Leadership, Serving};
 pub(crate) use self::leaders::Leaders;
 use crate::books::Release;
 use crate::changes::{backfill, epochs};
-use crate::collections::garbage;
+use crate::elements::garbage;
 use crate::format::wire::Operation;
-use crate::indexes;
 use crate::leader::Leader;
 use crate::messages::{calls, outbox};
 use crate::node::Node;
 use crate::reminders::{failing, overdue, standby, timers};
-use crate::streams::leader as streams;
 use crate::transactions::{home, locks};
+use crate::{consumers, indexes};
 
 /// Begins a term: it continues what earlier leaders have left, and starts the tasks of all features.
 pub(crate) fn start(node: Arc<Node>, term: Leadership) -> Result<Arc<Leader>, Broken> {
@@ -55,7 +54,7 @@ pub(crate) fn start(node: Arc<Node>, term: Leadership) -> Result<Arc<Leader>, Br
         leader.spawn(calls::withdraw_inherited(Arc::clone(&leader)));
         leader.spawn(expiry::run(Arc::clone(&leader)));
         leader.spawn(expiry::review(Arc::clone(&leader)));
-        leader.spawn(streams::start_all(Arc::clone(&leader)));
+        leader.spawn(consumers::start_all(Arc::clone(&leader)));
         leader.spawn(backfill::run(Arc::clone(&leader)));
     }
     leader.spawn(garbage::run(Arc::clone(&leader)));

@@ -7,7 +7,7 @@ use netkernel::Responder;
 use super::{backups, catalog, queries};
 use crate::books::Cached;
 use crate::changes::{consumers, readers};
-use crate::collections::leader as collections;
+use crate::elements::pages as collections;
 use crate::error::Error;
 use crate::format::wire::{Operation, Reply, Table, declared_tags};
 use crate::leader::mailbox::{self, Job};
@@ -15,10 +15,9 @@ use crate::leader::{Leader, State, reads};
 use crate::messages::{flush, inbox, search};
 use crate::registers::{feed, merging};
 use crate::reminders::failing;
-use crate::streams::{consumer, leader as streams, readers as stream_readers};
+use crate::streams::readers as stream_readers;
 use crate::transactions::{home, locks};
-use crate::turns::{receipts, running};
-use crate::{import, indexes};
+use crate::{consumers as consumer, import, indexes};
 
 pub(super) fn admit(leader: &Arc<Leader>, operation: Operation, trailer: &[u8], responder: Responder) {
     // Calls wait in their mailboxes. All else would pile up at the gate of a leader that has lost its quorum.
@@ -85,7 +84,7 @@ fn execute(leader: &Arc<Leader>, operation: Operation, trailer: &[u8], responder
         Operation::Retry { kind, key, from } => {
             leader.spawn(failing::retry(owned(), (kind, key), from, responder));
         }
-        Operation::EndTurn(key) => running::end_turn(leader, &key, responder),
+        Operation::EndTurn(key) => queries::end_turn(leader, &key, responder),
         Operation::Page { table, span, limit } => {
             let (reading, limit) = (owned(), usize::try_from(limit).unwrap_or(usize::MAX));
             let expected = postcard::from_bytes(trailer).unwrap_or(None);
@@ -112,7 +111,7 @@ fn execute(leader: &Arc<Leader>, operation: Operation, trailer: &[u8], responder
             consumers::answer(leader, (&feed, &consumer), floor, responder);
         }
         Operation::RemoveConsumer { stream, consumer } => {
-            streams::remove_consumer(leader, &stream, &consumer, responder);
+            consumer::remove_consumer(leader, &stream, &consumer, responder);
         }
         Operation::SkipEvent { stream, consumer, event } => {
             leader.spawn(consumer::skip_event(owned(), (stream, consumer), event, responder));
@@ -124,7 +123,7 @@ fn execute(leader: &Arc<Leader>, operation: Operation, trailer: &[u8], responder
             leader.spawn(search::answer_for_key(owned(), (to, tags), place, responder));
         }
         Operation::HasReceipt { key, name } => {
-            receipts::answer_whether_used(leader, &key, &name, responder);
+            queries::answer_whether_used(leader, &key, &name, responder);
         }
         Operation::Flush(messages) => leader.spawn(flush::answer(owned(), messages, responder)),
         Operation::MergeRegister { writer, register, put } => {

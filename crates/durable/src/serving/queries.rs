@@ -10,10 +10,11 @@ use netkernel::Responder;
 use shards::Broken;
 use shards::rows::{Page, Span};
 
+use crate::activity::Activity;
 use crate::books::Cached;
 use crate::format::encoding;
 use crate::format::rows::reminders::{Scheduled, parse_scheduled, scheduled};
-use crate::format::rows::turns::state;
+use crate::format::rows::turns::{named_receipt, state};
 use crate::format::rows::{self, Expiring};
 use crate::format::wire::{Details, Reply};
 use crate::leader::reads::{self, Found};
@@ -101,6 +102,22 @@ fn shown(message: &Tagged) -> (String, Option<String>) {
             (encoding::tag_of(message).to_owned(), encoding::tree_of(message).map(|tree| tree.to_string()))
         }
     }
+}
+
+/// Ends the running turn of a key, for an operator.
+pub(crate) fn end_turn(leader: &Leader, key: &Key, responder: Responder) {
+    let mut state = leader.state();
+    let is_ended = state.mailboxes.activity(key).is_some_and(Activity::end_turn);
+    leader.reply(&mut state, responder, Reply::done(&is_ended));
+}
+
+pub(crate) fn answer_whether_used(leader: &Arc<Leader>, key: &Key, name: &str, responder: Responder) {
+    let row = named_receipt(key, name);
+    reads::answer(
+        leader,
+        move |_, cached| Ok(Found::Now(Reply::done(&cached.bytes(&row)?.is_some()))),
+        responder,
+    );
 }
 
 const ROWS_MAX: usize = 1_000;

@@ -1,205 +1,96 @@
-//! Streams of events. A turn appends to its own shard's part of a stream, and consumers run on each shard's leader.
+//! Streams of events. A turn appends to its own shard's part of a stream. This module drops old events, and answers outside readers.
 
-pub(crate) mod consumer;
-pub(crate) mod leader;
 pub(crate) mod readers;
 
-use std::collections::BTreeSet;
-use std::fmt;
-use std::marker::PhantomData;
-use std::time::Duration;
+use std::sync::Arc;
 
-use genserver::System;
-use netkernel::BoxFuture;
-use serde::de::DeserializeOwned;
-use values::stored;
+use bytes::Bytes;
+use netkernel::host::{self, Limit};
+use shards::Broken;
+use shards::rows::Span;
 
-use crate::client::events::Event;
-use crate::error::SpawnError;
-use crate::format::rows::streams::StoredEvent;
+use crate::books::streams::with_consumers;
+use crate::format::rows::Write;
+use crate::format::rows::streams::{Head, Place, StoredEvent, event, parse_event};
+use crate::leader::clean_up::{self, Chore};
+use crate::leader::{Leader, State};
+use crate::stream::{Declared, WhenFull};
 
-/// Configures a stream of events `E`. Turns add to it with [`emit`](crate::DurableCx::emit).
-///
-/// ```
-/// use durable::{Batch, Stream, WhenFull};
-///
-/// let orders = Stream::new().when_full(WhenFull::DropOldest).consumer("export", |batch: Batch<String>| async move {
-///     for event in batch.events {
-///         println!("{}: {}", event.key, event.value);
-///     }
-///     Ok::<(), std::io::Error>(())
-/// });
-/// # let _: Stream<String> = orders;
-/// ```
-///
-/// Events stay until the [limit](Self::limit) is reached, so that [readers](crate::Caller::events) and later consumers find them.
-pub struct Stream<E> {
-    pub(crate) declared: Declared,
-    event: PhantomData<fn() -> E>,
+/// Submits a head that no turn has changed, after other writes.
+pub(crate) fn store(leader: &Leader, state: &mut State, name: &str, head: Head, mut writes: Vec<Write>) {
+    writes.push(state.streams.replace(name, head));
+    leader.submit(state, writes, []);
 }
 
-/// What happens at a stream's [limit](Stream::limit), if a consumer still needs the oldest event.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum WhenFull {
-    /// Turns that emit are rolled back as [`Error::Overloaded`](crate::Error::Overloaded). No consumer misses an event.
-    #[default]
-    Refuse,
-    /// The oldest events are dropped. The consumer's next [`Batch`] says how many it has missed.
-    DropOldest,
-}
-
-/// The events that a consumer gets at once, all of one shard.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Batch<E> {
-    /// Those of one key are in the order of their turns.
-    pub events: Vec<Event<E>>,
-    /// How many events before these were dropped before the consumer got them. Only [`WhenFull::DropOldest`] does that.
-    pub missed: u64,
-}
-
-/// A stream of any type.
-pub(crate) struct Declared {
-    /// `None` for the default.
-    pub(crate) limit_bytes: Option<u64>,
-    pub(crate) when_full: WhenFull,
-    pub(crate) timeout: Duration,
-    /// How long a feed of changes keeps its events.
-    pub(crate) keep: Option<Duration>,
-    pub(crate) consumers: Vec<(String, Consume)>,
-    /// The consumers of a feed that handle `complete`.
-    pub(crate) mirrors: BTreeSet<String>,
-    /// Why bytes are no event of the stream.
-    pub(crate) check: fn(&[u8]) -> Result<(), String>,
-}
-
-/// A batch of any type, also of a feed of changes.
-#[derive(Default)]
-pub(crate) struct Delivery {
-    pub(crate) events: Vec<StoredEvent>,
-    pub(crate) missed: u64,
-    /// A feed has lost an unknown number of changes.
-    pub(crate) has_gap: bool,
-    /// The floor of a scan that is complete.
-    pub(crate) complete: Option<u64>,
-}
-
-impl Delivery {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.events.is_empty() && self.missed == 0 && !self.has_gap && self.complete.is_none()
-    }
-}
-
-impl Declared {
-    pub(crate) fn new(check: fn(&[u8]) -> Result<(), String>) -> Self {
-        let when_full = WhenFull::default();
-        Self {
-            limit_bytes: None,
-            when_full,
-            timeout: TIMEOUT,
-            keep: None,
-            consumers: Vec::new(),
-            mirrors: BTreeSet::new(),
-            check,
+/// Drops the oldest events while the stream is over its limit. Events that no consumer needs go an eighth at a time.
+pub(crate) async fn trim(leader: Arc<Leader>, name: String, declared: Arc<Declared>) -> Result<(), Broken> {
+    let limit_bytes = declared.limit_bytes(&leader.term);
+    let may_go = |head: &Head| match head.first < with_consumers(Some(head), &declared).needed() {
+        true => head.bytes_from(head.first) > limit_bytes - limit_bytes / 8,
+        false => declared.when_full == WhenFull::DropOldest && head.bytes_from(head.first) > limit_bytes,
+    };
+    let is_due = |head: &Head| head.bytes_from(head.first) > limit_bytes && may_go(head);
+    let signals = leader.state().streams.signals();
+    loop {
+        let changed = signals.changed.notified();
+        clean_up::begin_step(&mut leader.state(), Chore::Stream(name.clone()));
+        let Dropped { events, is_due } = drop_oldest(&leader, &name, is_due, may_go).await?;
+        clean_up::end_step(&leader, &mut leader.state(), &Chore::Stream(name.clone()), &events, is_due);
+        if !is_due {
+            changed.await;
         }
     }
-
-    pub(crate) fn limit_bytes(&self, term: &shards::Leadership) -> u64 {
-        self.limit_bytes.unwrap_or(if term.was_growing { GROWING_LIMIT_BYTES } else { LIMIT_BYTES })
-    }
-
-    pub(crate) fn check_consumers(&self) -> Result<(), SpawnError> {
-        check_consumers(&self.consumers)
-    }
-
-    /// Whether this is a consumer of a feed that must not go on after a gap.
-    pub(crate) fn stops_at_gaps(&self, consumer: &str) -> bool {
-        !self.mirrors.contains(consumer) && self.consumers.iter().any(|(name, _)| name == consumer)
-    }
 }
 
-pub(crate) fn check_consumers<C>(consumers: &[(String, C)]) -> Result<(), SpawnError> {
-    if consumers.len() > CONSUMERS_MAX {
-        return Err(SpawnError::TooManyConsumers { count: consumers.len(), max: CONSUMERS_MAX });
-    }
-    SpawnError::check_names(consumers.iter().map(|(name, _)| name.as_str()))
+/// A step of [`drop_oldest`].
+#[derive(Default)]
+pub(crate) struct Dropped {
+    events: Vec<(Bytes, Bytes)>,
+    /// Another was due right after it.
+    pub(crate) is_due: bool,
 }
 
-pub(crate) type Consume =
-    Box<dyn Fn(&System, &Delivery) -> Result<BoxFuture<'static, Result<(), String>>, String> + Send + Sync>;
-
-impl<E: DeserializeOwned + 'static> Stream<E> {
-    /// A stream without consumers.
-    #[must_use]
-    pub fn new() -> Self {
-        let declared = Declared::new(|event| stored::decode_exact::<E>(event).map(drop));
-        Self { declared, event: PhantomData }
-    }
-
-    /// How many bytes of events **each shard** keeps. Default 128 MiB in a store that grows, which has few shards, and 16 MiB in any other.
-    #[must_use]
-    pub fn limit(mut self, bytes: u64) -> Self {
-        self.declared.limit_bytes = Some(bytes);
-        self
-    }
-
-    /// What happens at the limit.
-    #[must_use]
-    pub fn when_full(mut self, choice: WhenFull) -> Self {
-        self.declared.when_full = choice;
-        self
-    }
-
-    /// How long a consumer may take for one batch, before it is dropped and retried. Default five minutes.
-    #[must_use]
-    pub fn timeout(mut self, limit: Duration) -> Self {
-        self.declared.timeout = limit;
-        self
-    }
-
-    /// Adds a consumer, which gets every committed event at least once. A new one begins at the oldest event. A stream has up to 1,000.
-    ///
-    /// It runs on the leader of each shard, with one batch of up to 256 events at a time. `Ok` stores its position. After an error
-    /// or a panic the events are retried in smaller batches, until one event is left that an operator can
-    /// [skip](crate::Caller::skip_event). After a change of leader it may get a batch again, even while the old leader still has it.
-    /// Its position stays until it is [removed](crate::Caller::remove_consumer), also while a build without it runs.
-    #[must_use]
-    pub fn consumer<F, Failure>(
-        mut self,
-        name: &str,
-        consume: impl Fn(Batch<E>) -> F + Send + Sync + 'static,
-    ) -> Self
-    where
-        F: Future<Output = Result<(), Failure>> + Send + 'static,
-        Failure: fmt::Display,
+/// Drops up to a page of events, for as long as the oldest may go. It returns at once if that is not due.
+pub(crate) async fn drop_oldest(
+    leader: &Leader,
+    name: &str,
+    is_due: impl Fn(&Head) -> bool,
+    may_go: impl Fn(&Head) -> bool,
+) -> Result<Dropped, Broken> {
+    let mut dropped = Dropped::default();
+    let reading = {
+        let state = leader.state();
+        let span = |head: &Head| Span::new(event(name, head.first.number), event(name, head.end.number));
+        let head = state.streams.head(name).filter(|head| is_due(head));
+        head.map(|head| state.gate.read(span(head), TRIMMED_ROWS.get()))
+    };
+    let Some(reading) = reading else { return Ok(dropped) };
+    let (health, page) = (&leader.term.health, reading.page().await?);
+    health.parsed(page.rows.first())?;
     {
-        let erased: Consume = Box::new(move |system, batch| {
-            let events = batch.events.iter().map(|event| Event::of(event.clone()).decode(system));
-            let events = events.collect::<Result<_, _>>()?;
-            let consumed = consume(Batch { events, missed: batch.missed });
-            Ok(Box::pin(async { consumed.await.map_err(|error| error.to_string()) }))
-        });
-        self.declared.consumers.push((name.to_owned(), erased));
-        self
+        let (mut state, mut writes) = (leader.state(), Vec::new());
+        let mut head = state.streams.head(name).cloned().expect("a stream stays");
+        for (row, value) in page.rows {
+            let number = health.parsed(parse_event(&row))?.1;
+            // A feed drops events for its size and for their age, in two tasks.
+            if number < head.first.number {
+                continue;
+            }
+            if !may_go(&head) {
+                break;
+            }
+            let offset = health.decode::<StoredEvent>(&value)?.end_offset;
+            head.first = Place { number: number.saturating_add(1), offset };
+            writes.push((row.clone(), None));
+            dropped.events.push((row, value));
+        }
+        host::reached("a stream is trimmed");
+        dropped.is_due = is_due(&head);
+        store(leader, &mut state, name, head, writes);
     }
+    leader.write(Vec::new()).await;
+    Ok(dropped)
 }
 
-impl<E: DeserializeOwned + 'static> Default for Stream<E> {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl<E> fmt::Debug for Stream<E> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Stream").field("limit", &self.declared.limit_bytes).finish_non_exhaustive()
-    }
-}
-
-/// Each turn that emits writes the positions of all.
-const CONSUMERS_MAX: usize = 1_000;
-const LIMIT_BYTES: u64 = 16 << 20;
-/// It does not fall with a split, because both halves keep all earlier events.
-const GROWING_LIMIT_BYTES: u64 = 128 << 20;
-const TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const BATCH_EVENTS: Limit = Limit::new("events of a batch", 256, 1);
+const TRIMMED_ROWS: Limit = Limit::new("events that are dropped at once", 1_024, 1);

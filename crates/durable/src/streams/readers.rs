@@ -6,7 +6,7 @@ use netkernel::Responder;
 use shards::Broken;
 use shards::rows::Span;
 
-use super::leader::BATCH_EVENTS;
+use super::BATCH_EVENTS;
 use crate::books::Cached;
 use crate::error::Error;
 use crate::format::rows::changes::Subject;

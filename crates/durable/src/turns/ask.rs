@@ -7,9 +7,9 @@ use genserver::signature::SignReply;
 use genserver::trace;
 use shards::Broken;
 
-use super::commit::Cause;
 use super::key::Active;
 use super::part::ready_reply;
+use super::turn::Cause;
 use crate::books::items::Item;
 use crate::error::Error;
 use crate::format::rows::transactions::TurnRecord;

@@ -5,13 +5,13 @@ use netkernel::Responder;
 use shards::{Broken, encode};
 
 use super::key::Active;
-use super::receipts::{Answer, RequestId};
 use crate::books::collections;
 use crate::error::Error;
 use crate::format::rows::transactions::{StateFate, TurnRecord};
 use crate::format::rows::turns::{Receipt, is_meaning, named_receipt, state};
 use crate::format::rows::{self, Expiring};
 use crate::format::wire::Reply;
+use crate::leader::receipts::{Answer, RequestId};
 
 impl Active {
     pub(super) async fn delete(&mut self, request: RequestId, responder: Responder) -> Result<(), Broken> {

@@ -3,8 +3,8 @@
 use netkernel::host::LogSpan;
 use shards::Broken;
 
-use super::commit::Cause;
 use super::key::Active;
+use super::turn::Cause;
 use crate::books::items::{Failure, Item};
 use crate::error::Error;
 use crate::format::wire::Ask;

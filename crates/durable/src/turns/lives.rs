@@ -10,10 +10,10 @@ use shards::Broken;
 use shards::rows::Span;
 
 use super::key::Active;
-use super::receipts::{Answer, LastCall, RequestId, write_receipt};
 use crate::error::Error;
 use crate::format::rows::turns::{Origin, StoredReceipt, named_receipt};
 use crate::format::rows::{self, Expiring};
+use crate::leader::receipts::{Answer, LastCall, RequestId, write_receipt};
 
 impl Active {
     pub(super) fn has_receipts_per_life(&self) -> bool {

@@ -1,8 +1,6 @@
 //! The turns of a key: which message is next, how long it may take, and the writes that commit it.
 
-mod arguments;
 mod ask;
-pub(crate) mod budget;
 mod call;
 mod changes;
 mod commit;
@@ -15,7 +13,5 @@ mod loading;
 mod naming;
 mod part;
 mod put_back;
-pub(crate) mod receipts;
-pub(crate) mod running;
 pub(crate) mod stored;
-pub(crate) mod tombstones;
+mod turn;

@@ -17,6 +17,7 @@ use values::stored::{self, Tree};
 use super::Expiring;
 use crate::format::encoding::{self, ordered};
 use crate::format::rows::{Row, Write, of_key, parse_keyed};
+use crate::status::Collection;
 
 /// What a state holds of a collection. The id is 0 until it has a row, and is never used again for its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,6 +125,17 @@ pub(crate) fn header_in(row: &[u8], field: &str) -> Option<Header> {
 
 pub(crate) fn header_in_tree(state: &Tree, field: &str) -> Option<Header> {
     Header::all_in(state).into_iter().find(|(path, _)| path == field).map(|(_, header)| header)
+}
+
+impl Collection {
+    pub(crate) fn of(field: String, header: Header) -> Self {
+        match header {
+            Header::Log { first, next, .. } => {
+                Self { field, is_log: true, len: next.saturating_sub(first), first }
+            }
+            Header::Map { len, .. } => Self { field, is_log: false, len, first: 0 },
+        }
+    }
 }
 
 pub(crate) const GARBAGE: &[u8] = Row::Garbage.prefix();

@@ -9,7 +9,7 @@ use values::body::in_body;
 use values::stored::{self, Tree};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::receipts::hash;
+use super::hash;
 use crate::format::registers::value_of_put;
 use crate::format::rows::turns::Arguments;
 

@@ -5,15 +5,12 @@
 
 use std::cell::Cell;
 
-use bytes::Bytes;
-
-use crate::effects::{Effect, SentType};
 use crate::error::Error;
 use crate::format::wire::TURN_BYTES_MAX;
 
 /// The bytes of one handler. They stop changing once they are over the limit.
 #[derive(Default)]
-pub(super) struct Budget(usize);
+pub(crate) struct Budget(usize);
 
 thread_local! {
     static HELD: Cell<Option<usize>> = const { Cell::new(None) };
@@ -24,7 +21,7 @@ struct Outer(Option<usize>);
 
 impl Budget {
     /// Polls a handler. It must not be polled again after an error.
-    pub(super) fn scope<T>(&mut self, poll: impl FnOnce() -> T) -> Result<T, Error> {
+    pub(crate) fn scope<T>(&mut self, poll: impl FnOnce() -> T) -> Result<T, Error> {
         let _outer = Outer(HELD.replace(Some(self.0)));
         let polled = poll();
         self.0 = HELD.get().unwrap_or_default();
@@ -43,18 +40,6 @@ pub(crate) fn spend(content_bytes: usize) -> usize {
     let bytes = cost(content_bytes);
     change(|held| held + bytes);
     bytes
-}
-
-/// Counts the least that an effect stores.
-pub(crate) fn spend_on(effect: &Effect) {
-    let content_bytes = match effect {
-        Effect::Emit(_, value, compact) => compact.iter().map(Bytes::len).fold(value.len(), usize::min),
-        Effect::Send(sent, SentType { transcoder: Some(_), .. }) => sent.message.body.len(),
-        // A register's write may lose its names, and a reminder may replace another.
-        Effect::Send(..) | Effect::Remind(..) => 0,
-        _ => return,
-    };
-    spend(content_bytes);
 }
 
 pub(crate) fn free(bytes: usize) {
@@ -77,6 +62,8 @@ fn change(new: impl FnOnce(usize) -> usize) {
 }
 
 /// No turn above this could commit, whatever its field names take.
-const HELD_BYTES_MAX: usize = TURN_BYTES_MAX + super::stored::NAME_BYTES_MAX;
+const HELD_BYTES_MAX: usize = TURN_BYTES_MAX + NAME_BYTES_MAX;
 /// The shortest key of any stored row.
 const ROW_BYTES_MIN: usize = 11;
+/// What field names may add to a state. With the names of messages, an entry still fits into a message of the mesh.
+pub(crate) const NAME_BYTES_MAX: usize = TURN_BYTES_MAX;

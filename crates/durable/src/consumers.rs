@@ -1,4 +1,4 @@
-//! Runs one consumer on one shard.
+//! The consumers of streams and feeds. Each runs on the leader of every shard, with one batch at a time.
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,24 +13,44 @@ use shards::rows::Span;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::leader::{BATCH_EVENTS, store};
-use super::{Consume, Declared, Delivery};
 use crate::books::streams::{Progress, with_consumers};
 use crate::books::{Cached, Release};
-use crate::changes::{consumers, scan};
+use crate::changes::{consumers as scans, epochs, scan};
 use crate::client::events::Event;
+use crate::error::Error;
 use crate::format::rows::changes::{BATCHES_PER_PAGE, Subject};
 use crate::format::rows::streams::{Head, Place, StoredEvent, event};
 use crate::format::wire::Reply;
 use crate::leader::{Leader, State, staging};
+use crate::stream::{Consume, Declared, Delivery};
+use crate::streams::{BATCH_EVENTS, store, trim};
+
+/// Starts the tasks of each stream, when the program declares it.
+pub(crate) async fn start_all(leader: Arc<Leader>) -> Result<(), Broken> {
+    let (mut streams, mut seen) = (leader.node.watch_streams(), Vec::new());
+    leader.spawn(save_positions(Arc::clone(&leader)));
+    loop {
+        let declared = streams.borrow_and_update().clone();
+        for (name, declared) in declared {
+            if !seen.contains(&name) {
+                seen.push(name.clone());
+                if Subject::of(&name).is_some() {
+                    leader.spawn(epochs::begin(Arc::clone(&leader), name.clone(), Arc::clone(&declared)));
+                }
+                for at in 0..declared.consumers.len() {
+                    leader.spawn(run(Arc::clone(&leader), name.clone(), Arc::clone(&declared), at));
+                }
+                leader.spawn(trim(Arc::clone(&leader), name, declared));
+            }
+        }
+        if streams.changed().await.is_err() {
+            return Ok(());
+        }
+    }
+}
 
 /// `at` is the consumer's place among those of the stream.
-pub(super) async fn run(
-    leader: Arc<Leader>,
-    stream: String,
-    declared: Arc<Declared>,
-    at: usize,
-) -> Result<(), Broken> {
+async fn run(leader: Arc<Leader>, stream: String, declared: Arc<Declared>, at: usize) -> Result<(), Broken> {
     let ((name, consume), mut pause) = (&declared.consumers[at], PAUSE_MIN);
     let mut limit = BATCH_EVENTS.get();
     let stops_at_gaps = Subject::of(&stream).is_some() && declared.stops_at_gaps(name);
@@ -105,7 +125,7 @@ async fn next_of_scan(
         head.epoch().map(|_| (scan.clone(), head.feed().version))
     };
     let Some((scan, version)) = leader.state().streams.head(stream).and_then(due) else { return Ok(None) };
-    let (delivery, scanned) = consumers::next_delivery(leader, subject, scan, (version, limit)).await?;
+    let (delivery, scanned) = scans::next_delivery(leader, subject, scan, (version, limit)).await?;
     Ok(Some((delivery, Progress::Scan(scanned))))
 }
 
@@ -252,7 +272,56 @@ pub(crate) async fn skip_event(
     Ok(())
 }
 
+/// Stores the heads in which consumers have moved. A head has the positions of all its consumers, so a write for each move would
+/// cost the square of their number. After a crash, the batches since the last write are delivered again.
+async fn save_positions(leader: Arc<Leader>) -> Result<(), Broken> {
+    let signals = leader.state().streams.signals();
+    loop {
+        signals.consumer_moved.notified().await;
+        leader.room().await;
+        let mut consumers = 0;
+        {
+            let state = &mut *leader.state();
+            for (name, head) in state.streams.unsaved() {
+                consumers += head.consumers.len() as u64;
+                store(&leader, state, &name, head, Vec::new());
+            }
+        }
+        if consumers >= CONSUMERS_PER_MS {
+            tokio::time::sleep(Duration::from_millis(consumers / CONSUMERS_PER_MS)).await;
+        }
+    }
+}
+
+/// Forgets the position of a consumer that this build does not have.
+pub(crate) fn remove_consumer(leader: &Leader, stream: &str, name: &str, responder: Responder) {
+    if leader
+        .node
+        .stream(stream)
+        .is_some_and(|declared| declared.consumers.iter().any(|(known, _)| known == name))
+    {
+        let node = leader.node.system.node();
+        let error = Error::invalid(format_args!(
+            "`{node}` still runs the consumer `{name}`: deploy a build without it first"
+        ));
+        return Reply::Failed(error).send(responder);
+    }
+    let mut state = leader.state();
+    let mut head = state.streams.head(stream).cloned().unwrap_or_default();
+    let was_there = head.consumers.remove(name).is_some();
+    if was_there {
+        if let Some(feed) = &mut head.feed {
+            feed.scans.remove(name);
+            feed.deferred.remove(name);
+        }
+        store(leader, &mut state, stream, head, Vec::new());
+    }
+    leader.reply(&mut state, responder, Reply::done(&was_there));
+}
+
 /// A leader of release 0.1.6 would forget a deferred scan.
 const DEFERRED_SCANS_VERSION: u32 = 6;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// How fast positions are stored at most.
+const CONSUMERS_PER_MS: u64 = 5;

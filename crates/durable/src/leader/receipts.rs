@@ -3,7 +3,8 @@
 //! A caller has *slots*, and makes one numbered call at a time in each. A shard keeps the last receipt of each slot, so it needs one
 //! row for each concurrent call, however many calls there are. NFSv4.1 sessions work the same way (RFC 8881, section 2.10.6).
 
-use std::sync::Arc;
+mod arguments;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use netkernel::{Executed, Responder};
 use serde::Serialize;
 use shards::{Unread, encode};
 
+use super::{Leader, State};
 use crate::books::Cached;
 use crate::client::RETRY_TIME_MAX;
 use crate::error::Error;
@@ -23,10 +25,8 @@ use crate::format::rows::turns::{
 };
 use crate::format::rows::{self, Expiring, Write};
 use crate::format::signed;
-use crate::format::wire::{Call, Decided, Identity, Part, Reply};
+use crate::format::wire::{Call, Decided, Identity, Part};
 use crate::kind::IDEMPOTENCY_TTL;
-use crate::leader::reads::{self, Found};
-use crate::leader::{Leader, State};
 use crate::schedule;
 
 /// Where the receipt of a call is kept.
@@ -38,20 +38,20 @@ pub(crate) struct RequestId {
     /// A first attempt that changes nothing needs no receipt. A retry does, or a delayed first attempt could still take effect.
     pub(crate) needs_receipt: bool,
     /// Of a message with an idempotency key that is in JSON, or has a [declared meaning](crate::Kind::meaning_of).
-    pub(super) meaning: Option<Meaning>,
-    pub(super) origin: Origin,
+    pub(crate) meaning: Option<Meaning>,
+    pub(crate) origin: Origin,
     /// Its caller has sent signatures, and reads signed replies.
-    pub(super) is_signed: bool,
-    pub(super) is_transaction: bool,
+    pub(crate) is_signed: bool,
+    pub(crate) is_transaction: bool,
     /// Of a signed call with an idempotency key.
-    pub(super) arguments: Option<Arguments>,
+    pub(crate) arguments: Option<Arguments>,
     /// Of its idempotency key.
-    pub(super) ttl: Duration,
+    pub(crate) ttl: Duration,
 }
 
 /// Recognises a JSON message however it is written. Two messages are the same if either hash is.
 #[derive(Clone, Copy)]
-pub(super) struct Meaning {
+pub(crate) struct Meaning {
     /// Of its canonical text. That is all that a server in another language has.
     value: u64,
     /// Of the server's own message, which several JSON values may stand for.
@@ -60,20 +60,20 @@ pub(super) struct Meaning {
 
 impl Meaning {
     /// `message` is what the server reads from the call. `None` if the call is not in JSON.
-    pub(super) fn of(call: &Call, message: &Tagged) -> Option<Self> {
+    pub(crate) fn of(call: &Call, message: &Tagged) -> Option<Self> {
         let request: JsonRequest = postcard::from_bytes(&call.message.body).ok()?;
         let value = hash(&(&request.tag, request.version, request.canonical_text()?, call.is_cast));
         Some(Self { value, message: hash(&(message, call.is_cast)) })
     }
 
     /// For a message whose kind has a hash for it.
-    pub(super) fn declared(call: &Call, of_message: u64) -> Self {
+    pub(crate) fn declared(call: &Call, of_message: u64) -> Self {
         let hash = hash(&(&call.message.tag, of_message, call.is_cast));
         Self { value: hash, message: hash }
     }
 
     /// Whether the receipt in `row`, which has the hash `call`, is for a message with this meaning.
-    pub(super) fn is_that_of(self, cached: &Cached<'_>, row: &[u8], call: u64) -> Result<bool, Unread> {
+    pub(crate) fn is_that_of(self, cached: &Cached<'_>, row: &[u8], call: u64) -> Result<bool, Unread> {
         let stored =
             cached.get::<Expiring<Receipt>>(&meaning(row))?.filter(|stored| stored.value.call == call);
         let hashes =
@@ -82,7 +82,7 @@ impl Meaning {
     }
 }
 
-pub(super) fn hash(value: &impl Serialize) -> u64 {
+fn hash(value: &impl Serialize) -> u64 {
     xxhash_rust::xxh3::xxh3_64(&encode(value))
 }
 
@@ -94,7 +94,7 @@ pub(crate) struct Answer {
 }
 
 impl RequestId {
-    pub(super) fn of(call: &Call, signatures: &Signatures) -> Self {
+    pub(crate) fn of(call: &Call, signatures: &Signatures) -> Self {
         let hashed = || hash(&(without_names(&call.message).as_ref().unwrap_or(&call.message), call.is_cast));
         let request = Self::new(&call.key, &call.identity, hashed);
         let request = request.expect("the call is no part of a transaction");
@@ -156,7 +156,7 @@ impl RequestId {
     }
 
     /// A call with an idempotency key, as if it had none.
-    pub(super) fn in_slot(SlotCall { slot, number }: SlotCall) -> Self {
+    pub(crate) fn in_slot(SlotCall { slot, number }: SlotCall) -> Self {
         let row = slot_receipt(slot);
         Self {
             row,
@@ -187,7 +187,7 @@ impl RequestId {
         self
     }
 
-    pub(super) fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.row == other.row && self.repeats(other.call, other.arguments)
     }
 
@@ -200,7 +200,7 @@ impl RequestId {
     }
 
     /// A stored reply with its signatures again.
-    pub(super) fn sign(&self, reply: Bytes, types: Option<CallTypes>) -> Bytes {
+    pub(crate) fn sign(&self, reply: Bytes, types: Option<CallTypes>) -> Bytes {
         let Some(types) = types else { return reply };
         let mut signatures = types.replies.into_iter();
         self.map_replies(reply, |reply| signed::frame(reply, &signatures.next().unwrap_or_default()))
@@ -299,15 +299,6 @@ pub(crate) fn write_receipt(
         write(meaning(&request.row), old.is_none(), Ok(encode(&(value, message))), &[]);
     }
     in_reply + trailer.len()
-}
-
-pub(crate) fn answer_whether_used(leader: &Arc<Leader>, key: &Key, name: &str, responder: Responder) {
-    let row = named_receipt(key, name);
-    reads::answer(
-        leader,
-        move |_, cached| Ok(Found::Now(Reply::done(&cached.bytes(&row)?.is_some()))),
-        responder,
-    );
 }
 
 #[cfg(test)]

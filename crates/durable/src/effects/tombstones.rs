@@ -9,7 +9,7 @@ use bytes::Bytes;
 use genserver::{Cx, GenServer};
 use shards::{KeyHash, encode};
 
-use crate::effects::{Effect, Effects};
+use super::{Effect, Effects};
 use crate::format::rows::{self, Expiring, Write, turns};
 use crate::schedule;
 
@@ -34,7 +34,7 @@ pub fn leave_tombstone<S: GenServer>(cx: &mut Cx<S>, scope: u64, number: u64, tt
 
 impl Tombstone {
     /// `now_ms` is shard time.
-    pub(super) fn write(self, now_ms: u64, writes: &mut Vec<Write>) {
+    pub(crate) fn write(self, now_ms: u64, writes: &mut Vec<Write>) {
         let expires_ms = self.ttl.map(|ttl| now_ms.saturating_add(schedule::milliseconds(ttl)));
         writes.extend(expires_ms.map(|expires_ms| (rows::expiry(expires_ms, &self.row), Some(Bytes::new()))));
         writes.push((self.row, Some(encode(&Expiring { expires_ms, value: self.number }))));

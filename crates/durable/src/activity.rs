@@ -7,14 +7,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use genserver::{Callers, Pid};
-use keyed::Key;
-use netkernel::{Responder, host};
+use netkernel::host;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::format::wire::Reply;
-use crate::leader::Leader;
 use crate::sync::locked;
 
 /// What a key's task shares with its leader.
@@ -44,12 +41,12 @@ struct Turn {
 }
 
 impl Activity {
-    pub(super) fn loaded(&self, server: Pid) {
+    pub(crate) fn loaded(&self, server: Pid) {
         locked(&self.current).server = Some(server);
     }
 
     /// Runs the user's code of one turn. After an error it has been dropped at an `await`.
-    pub(super) async fn run<T>(
+    pub(crate) async fn run<T>(
         &self,
         limit: Duration,
         is_retry: bool,
@@ -83,7 +80,7 @@ impl Activity {
         tokio::time::timeout(limit.saturating_sub(began.elapsed()), ended).await.unwrap_or_else(exceeded)
     }
 
-    pub(super) async fn while_locked<T>(&self, outcome: impl Future<Output = T>) -> T {
+    pub(crate) async fn while_locked<T>(&self, outcome: impl Future<Output = T>) -> T {
         locked(&self.current).is_locked = true;
         let outcome = outcome.await;
         locked(&self.current).is_locked = false;
@@ -126,6 +123,11 @@ impl Activity {
         }
     }
 
+    /// Has the running turn rolled back, for an operator. Returns whether there is one.
+    pub(crate) fn end_turn(&self) -> bool {
+        self.end_if(|_| true)
+    }
+
     /// Returns whether it has ended a turn.
     fn end_if(&self, is_wanted: fn(&Turn) -> bool) -> bool {
         self.fail_if(is_wanted, &Error::rolled_back("an operator ended it"))
@@ -140,29 +142,5 @@ impl Activity {
     }
 }
 
-/// Polls a handler, and names its key if that has kept a thread from the other keys.
-pub(super) fn report_blocking<T>(key: &Key, poll: impl FnOnce() -> T) -> T {
-    let began = Instant::now();
-    let polled = poll();
-    let time = began.elapsed();
-    if time >= BLOCKING {
-        tracing::warn!(
-            key = key.as_str(),
-            ?time,
-            "a handler has blocked a thread of the store: move that work into `host::blocking`"
-        );
-    }
-    polled
-}
-
-/// Ends the running turn of a key, for an operator.
-pub(crate) fn end_turn(leader: &Leader, key: &Key, responder: Responder) {
-    let mut state = leader.state();
-    let is_ended = state.mailboxes.activity(key).is_some_and(|activity| activity.end_if(|_| true));
-    leader.reply(&mut state, responder, Reply::done(&is_ended));
-}
-
 /// By then a call with the default timeout has failed behind it.
 const STUCK: Duration = Duration::from_secs(5);
-/// A busy machine rarely suspends a thread for this long.
-const BLOCKING: Duration = Duration::from_secs(1);

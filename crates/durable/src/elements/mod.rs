@@ -1,0 +1,3 @@
+//! The rows of collections, outside a turn: pages, followers, and the deletion of garbage.
+pub(crate) mod garbage;
+pub(crate) mod pages;
