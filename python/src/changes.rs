@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use clusterluck::durable::seams::foreign::ForeignStore;
 use clusterluck::durable::{ChangeBatch, ChangeReader, Feed, RowChange, SpawnError, Store, Value, WhenFull};
 use clusterluck::genserver::JsonFailure;
 use pyo3::prelude::*;

@@ -9,7 +9,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use clusterluck::durable::__private::InTurn;
+use clusterluck::durable::seams::foreign::{ForeignCx, ForeignKind};
+use clusterluck::durable::seams::hosting::InTurn;
+use clusterluck::durable::seams::promises::PromisingKind;
 use clusterluck::durable::{Caller, DurableCx, Kind, Retry, Schedule, Value};
 use clusterluck::genserver::{
     Callers, Cx, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes,

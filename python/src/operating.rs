@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use clusterluck::durable::times::{YEAR_10000, since_1970};
+use clusterluck::durable::seams::times::{YEAR_10000, since_1970};
 use clusterluck::host;
 use clusterluck::workflow::{
     Action, Filter, Limits, QueueHandle, QueueSummary, Rate, Resume, Selection, Status, TaskSummary,

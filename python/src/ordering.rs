@@ -1,6 +1,7 @@
 //! Decimals and times as keys of maps and indexes. They are stored as Rust's `ByNumber` and `ByTime` store them.
 
-use clusterluck::durable::{ByNumber, ByTime, stored_key};
+use clusterluck::durable::seams::tools::stored_key;
+use clusterluck::durable::{ByNumber, ByTime};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use clusterluck::durable::Archive;
+use clusterluck::durable::seams::hosting::HostingService;
 use clusterluck::durable::{Stream, Value};
 use clusterluck::genserver::JsonRequest;
 use clusterluck::netkernel::host::catch_panic;

@@ -9,7 +9,8 @@ use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use clusterluck::durable::{JsonBounds, Log, Map, Rows, Value};
+use clusterluck::durable::seams::tools::JsonBounds;
+use clusterluck::durable::{Log, Map, Rows, Value};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use serde::de::DeserializeOwned;

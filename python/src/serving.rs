@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use clusterluck::durable::__private::InTurn;
+use clusterluck::durable::seams::hosting::InTurn;
 use clusterluck::genserver::trace;
 use clusterluck::genserver::{
     Callers, Cx, Exit, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes,

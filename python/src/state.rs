@@ -6,7 +6,8 @@
 use std::marker::PhantomData;
 use std::{fmt, io};
 
-use clusterluck::durable::{Value, is_named_form};
+use clusterluck::durable::Value;
+use clusterluck::durable::seams::foreign::is_named_form;
 use clusterluck::genserver::Wire;
 use serde::de::{self, MapAccess, Visitor};
 use serde::ser::{self, SerializeMap};

@@ -4,9 +4,11 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use clusterluck::durable::seams::foreign::{ForeignCall, ForeignWrite};
+use clusterluck::durable::seams::tools::ToolQuery;
 use clusterluck::durable::{
-    Caller, Change, DurableCall, Entries, Events, Follower, Keys, Query, Read, ToolQuery, Transaction, Value,
-    Version, Watch, Write,
+    Caller, Change, DurableCall, Entries, Events, Follower, Keys, Query, Read, Transaction, Value, Version,
+    Watch, Write,
 };
 use clusterluck::genserver::{JsonCast, JsonRequest};
 use clusterluck::table::Json;

@@ -1,5 +1,6 @@
 //! Transactions whose parts are known only at run time.
 
+use clusterluck::durable::seams::foreign::ForeignWrite;
 use clusterluck::durable::{Caller, DurableCall, Read, Refused, Transaction, Version, Write};
 use clusterluck::genserver::{JsonCast, JsonFailure, JsonRequest};
 use clusterluck::table::Json;

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use clusterluck::app::App;
 use clusterluck::durable::names::Server;
+use clusterluck::durable::seams::foreign::ForeignStore;
 use clusterluck::durable::{Feed, Log, Value};
 use clusterluck::genserver::trace::{self, TraceContext};
 use clusterluck::genserver::{Foreign, FromJson, InJson};

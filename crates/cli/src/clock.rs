@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use clusterluck::durable::times::{YEAR_10000, since_1970};
+use clusterluck::durable::seams::times::{YEAR_10000, since_1970};
 
 /// The time of an event of this age, as `2026-01-02T03:04:05.678Z`.
 #[expect(clippy::disallowed_methods, reason = "the driver's clock: what people read has a time of day")]

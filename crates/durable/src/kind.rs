@@ -17,13 +17,12 @@ use values::signature::Structure;
 
 pub(crate) use self::any::{AnyKind, TypedHeaders, Unsound, decode};
 use self::any::{Untyped, decode_whole};
-use self::index::{Function, IndexValues};
+use self::index::Function;
 pub use self::retry::Retry;
 use crate::build_id::build_of_program;
 use crate::client::TIMEOUT_MAX;
 use crate::format::encoding::trust::Trust;
 use crate::format::sort_key::MapKey;
-use crate::server::JsonCheck;
 
 /// Configures a kind of durable servers. A closure is enough: `|key: &str| Account::default()`.
 ///
@@ -82,9 +81,9 @@ pub(crate) struct Options {
     pub(crate) meanings: BTreeMap<&'static str, Box<HashOfBody>>,
     /// In its state and the messages that it sends.
     pub(crate) trust: Trust,
-    build: Option<String>,
+    pub(crate) build: Option<String>,
     pub(crate) resources: Resources,
-    check_cast: Option<Box<CheckCast>>,
+    pub(crate) check_cast: Option<Box<CheckCast>>,
 }
 
 impl Options {
@@ -178,36 +177,13 @@ impl<S: GenServer + Wire> Kind<S> {
         self.with_index(name, Function::new(values, None))
     }
 
-    /// Like `index`, for a layer whose function is determined by `revision`, such as its own release. A deploy then needs no scan.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn index_with_revision<I>(
-        self,
-        name: &str,
-        revision: &str,
-        values: impl Fn(&S) -> I + Send + Sync + 'static,
-    ) -> Self
-    where
-        I: IntoIterator<Item: Serialize>,
-    {
-        self.with_index(name, Function::new(values, Some(revision)))
-    }
-
-    /// Like `index_with_revision`, for values of any type.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn index_of_values(
-        self,
-        name: &str,
-        revision: &str,
-        values: impl Fn(&S) -> IndexValues + Send + Sync + 'static,
-    ) -> Self {
-        self.with_index(name, Function::of_values(values, revision))
-    }
-
     pub(crate) fn with_index(mut self, name: &str, function: Function) -> Self {
         self.untyped.indexes.push((name.to_owned(), function));
         self
+    }
+
+    pub(crate) fn options_mut(&mut self) -> &mut Options {
+        &mut self.untyped.options
     }
 
     /// How long a server without messages stays in memory, with its timers and tasks. Default one minute.
@@ -298,14 +274,6 @@ impl<S: GenServer + Wire> Kind<S> {
         self
     }
 
-    /// Without this, [`Durable::flush_messages`](crate::Durable::flush_messages) waits for no message to this kind.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn flush_for_lists(mut self) -> Self {
-        self.untyped.options.flushes_for_lists = true;
-        self
-    }
-
     /// Refuses to [put back](crate::PastKey::put_back) an older state of a key. It is for a kind that would repeat or lose work then.
     #[must_use]
     pub fn forbid_put_back(mut self) -> Self {
@@ -313,87 +281,8 @@ impl<S: GenServer + Wire> Kind<S> {
         self
     }
 
-    /// Frees the idempotency keys of a key when its server stops, except that of the call which stops it. A call that is still being
-    /// retried takes effect once regardless. It is for a kind whose calls have no effect without a stored state.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn idempotency_keys_per_life(mut self) -> Self {
-        self.untyped.options.has_receipts_per_life = true;
-        self
-    }
-
-    /// Lets a server in memory handle this message before it is committed, while `is_safe` holds. The handler must then have no
-    /// effect outside its turn, and start no code that could end the process.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn runs_early<M: Wire>(mut self, is_safe: fn(&S) -> bool) -> Self {
-        self.untyped
-            .options
-            .early
-            .insert(M::TAG, Box::new(move |state| state.downcast_ref().is_some_and(is_safe)));
-        self
-    }
-
-    /// Two such messages under one idempotency key are also the same if this hash is. It is stored, so it must never change.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn meaning_of<M: Wire>(mut self, hash: fn(&M) -> u64) -> Self {
-        let of_body = move |body: &[u8]| values::body::decode(body).ok().as_ref().map(hash);
-        self.untyped.options.meanings.insert(M::TAG, Box::new(of_body));
-        self
-    }
-
-    /// Lets consecutive messages that run early share one turn.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn shares_turns(mut self) -> Self {
-        self.untyped.options.shares_turns = true;
-        self
-    }
-
-    /// Stores small states and sent messages without reading them back. It is for a layer whose tests show that they would.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn trusted_types(mut self) -> Self {
-        self.untyped.options.trust = Trust::Tested;
-        self
-    }
-
-    /// Names the build that the node reports for this kind, in place of the hash of the program's file.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn build_id(mut self, id: &str) -> Self {
-        self.untyped.options.build = Some(id.to_owned());
-        self
-    }
-
     pub(crate) fn rolling_back_on_err(mut self) -> Self {
         self.untyped.options.rolls_back_on_err = true;
-        self
-    }
-
-    /// For servers in other languages, which have one route for all messages in JSON. It rejects a cast or a reminder before it is
-    /// stored. One that no handler can read would be retried indefinitely.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn check_json_casts(
-        self,
-        check: impl Fn(JsonRequest) -> Result<(), JsonFailure> + Send + Sync + 'static,
-    ) -> Self {
-        self.resource(JsonCheck(Box::new(check)))
-    }
-
-    /// Like `check_json_casts`, for a check that has to wait. It sees only casts from outside.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn check_json_casts_async<F>(
-        mut self,
-        check: impl Fn(JsonRequest) -> F + Send + Sync + 'static,
-    ) -> Self
-    where
-        F: Future<Output = Result<(), JsonFailure>> + Send + 'static,
-    {
-        self.untyped.options.check_cast = Some(Box::new(move |request| Box::pin(check(request))));
         self
     }
 }

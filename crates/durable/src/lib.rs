@@ -50,13 +50,10 @@ mod decoders;
 mod effects;
 mod elements;
 mod error;
-#[doc(hidden)]
-pub mod export;
 mod feed;
 mod first_state;
 mod format;
-#[doc(hidden)]
-pub mod import;
+mod import;
 mod indexes;
 mod kind;
 mod leader;
@@ -71,6 +68,8 @@ mod registers;
 mod reminders;
 mod restore;
 mod schedule;
+#[doc(hidden)]
+pub mod seams;
 mod server;
 mod service;
 mod serving;
@@ -80,21 +79,15 @@ mod store;
 mod stream;
 mod streams;
 mod sync;
-#[doc(hidden)]
-pub mod times;
 mod transactions;
 mod turns;
 mod version;
 
-#[doc(hidden)]
-pub use build_id::build_of_program;
 pub use catalog::{Catalog, ConsumerInfo, IndexInfo, KindInfo, StreamInfo};
 
 pub use client::address::{Durable, DurableAddr};
 pub use client::backup::Backup;
 pub use client::call::DurableCall;
-#[doc(hidden)]
-pub use client::call::PreparedCall;
 pub use client::caller::Caller;
 pub use client::calls::Calls;
 pub use client::change_reader::ChangeReader;
@@ -106,24 +99,14 @@ pub use client::into_stream::Items;
 pub use client::query::Query;
 pub use client::registers::{Entries, Read, Registers, Write};
 pub use client::scan::Keys;
-#[doc(hidden)]
-pub use client::tool_query::{JsonBounds, ToolQuery};
 pub use client::transaction::{Refused, Transaction};
 pub use client::watch::{Change, Watch};
-#[doc(hidden)]
-pub use client::work::Work;
-#[doc(hidden)]
-pub use collections::is_named_form;
 pub use collections::{Log, Map, Rows};
 pub use effects::{Committed, DurableCx};
 pub use error::{Error, SpawnError};
 pub use feed::Feed;
 pub use format::backup::Contents;
-#[doc(hidden)]
-pub use format::wire::Answered;
 pub use genserver;
-#[doc(hidden)]
-pub use kind::index::IndexValues;
 pub use kind::{Kind, Retry};
 pub use member::Member;
 pub use names::Changes;
@@ -143,20 +126,9 @@ pub use shards::{
 pub use status::{Collection, Counts, DueItem, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::Store;
 pub use stream::{Batch, Stream, WhenFull};
-#[doc(hidden)]
-pub use values::keys::sorting::stored_key;
 pub use values::keys::sorting::{AsStored, ByNumber, ByTime, Descending};
-#[doc(hidden)]
-pub use values::stored::forms::{replace as replace_value, write as write_value};
 pub use values::stored::{Value, ValueError};
 pub use version::Version;
-
-/// For the workflow engine, and for servers in other languages.
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::client::barrier::{InTurn, with_requests, without_requests};
-    pub use crate::effects::tombstones::{leave_tombstone, read_tombstone};
-}
 
 /// `#[server]`, `#[derive(Wire)]` and `#[derive(SortKey)]`, for a program that depends on this crate and not on `clusterluck`.
 ///

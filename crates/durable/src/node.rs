@@ -37,7 +37,7 @@ pub(crate) struct Node {
     /// Held while an item runs that is suspected of ending the process.
     pub(crate) suspects: Mutex<()>,
     kinds: watch::Sender<Kinds>,
-    /// By the prefix of the kinds that they [stand in](crate::Store::stand_in) for.
+    /// By the prefix of the kinds that they [stand in](crate::seams::hosting::HostingService::stand_in) for.
     stand_ins: std::sync::Mutex<BTreeMap<&'static str, Arc<dyn AnyKind>>>,
     streams: watch::Sender<Streams>,
     registers: Arc<dyn AnyKind>,

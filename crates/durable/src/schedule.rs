@@ -162,7 +162,12 @@ impl fmt::Display for Schedule {
 }
 
 fn time_zone(name: &str) -> Result<TimeZone, ScheduleError> {
-    crate::times::zone(name).ok_or_else(|| ScheduleError::Zone { zone: name.to_owned() })
+    zone_named(name).ok_or_else(|| ScheduleError::Zone { zone: name.to_owned() })
+}
+
+/// The zone of this IANA name. `UTC` needs no time zone database.
+pub(crate) fn zone_named(name: &str) -> Option<TimeZone> {
+    if name.eq_ignore_ascii_case("UTC") { Some(TimeZone::UTC) } else { TimeZone::get(name).ok() }
 }
 
 fn malformed(expression: &str, reason: impl fmt::Display) -> ScheduleError {

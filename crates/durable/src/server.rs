@@ -23,7 +23,7 @@ use crate::format::signed::is_signed;
 use crate::link::Link;
 use crate::state::State;
 
-/// The resource that [`Kind::check_json_casts`](crate::Kind::check_json_casts) sets.
+/// The resource that [`Kind::check_json_casts`](crate::seams::foreign::ForeignKind::check_json_casts) sets.
 pub(crate) struct JsonCheck(pub(crate) Box<CheckJson>);
 type CheckJson = dyn Fn(JsonRequest) -> Result<(), JsonFailure> + Send + Sync;
 

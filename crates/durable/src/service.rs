@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use genserver::{GenServer, System, Wire};
+use genserver::System;
 use groups::Groups;
 use keyed::Owners;
 use netkernel::Dispatch;
@@ -14,14 +14,11 @@ use shards::{Host, OpenError, Settings, Topology};
 use crate::changes::epochs;
 use crate::client::Client;
 use crate::client::caller::Caller;
-use crate::error::SpawnError;
-use crate::kind::Kind;
 use crate::node::Node;
 use crate::registers;
 use crate::serving::Leaders;
 use crate::status::Status;
 use crate::store::Store;
-use crate::stream::Stream;
 
 /// This layer on one node. Clones share it. Nothing runs until the store is [opened](Self::open).
 ///
@@ -102,26 +99,6 @@ impl Service {
             node.tasks.spawn(epochs::adopt_copy(self.caller(), Host::clone(host)));
         }
         Ok(Store::new(Arc::clone(node), Arc::clone(leaders), Host::clone(host)))
-    }
-
-    /// Lets this node run a kind whose turns commit also if they return `Err`. It is for the workflow engine and for Python, which
-    /// decide that themselves.
-    #[doc(hidden)]
-    pub fn declare<S: GenServer + Wire>(&self, kind: &str, how: Kind<S>) -> Result<(), SpawnError> {
-        self.0.node.add_kind(kind, Arc::new(how))
-    }
-
-    /// As [`EventStream::declare`](crate::names::EventStream::declare), for a name that is known only at run time.
-    #[doc(hidden)]
-    pub fn declare_stream<E>(&self, name: &str, stream: Stream<E>) -> Result<(), SpawnError> {
-        self.0.node.add_stream(name, stream.declared)
-    }
-
-    /// Lets `how` handle the reminders and stored messages of the kinds with this prefix that this node does not run. Calls to them
-    /// still fail. Its server leaves memory after each turn.
-    #[doc(hidden)]
-    pub fn stand_in<S: GenServer + Wire>(&self, prefix: &'static str, how: Kind<S>) {
-        self.0.node.add_stand_in(prefix, Arc::new(how));
     }
 
     /// The store, if a program has opened it on this node.

@@ -1,7 +1,7 @@
 //! The store on a node that keeps replicas.
 
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
 use shards::{Archive, FactorError, Host, Recovery, SplitError};
 
@@ -28,6 +28,10 @@ impl Store {
 
     pub(crate) fn node(&self) -> &Node {
         &self.node
+    }
+
+    pub(crate) fn leaders(&self) -> &Leaders {
+        &self.leaders
     }
 
     /// Founds the store, as `clusterluck durable init` does. A founder waits for that if it has no seeds and other machines can reach it.
@@ -143,36 +147,6 @@ impl Store {
             Ok(Ok(items)) => Ok(items),
             _ => Err(Error::unavailable("this node cannot read its files")),
         }
-    }
-
-    /// For a test: counts the rows that wait for their deletion, on the shards that this node leads. It reads them all.
-    #[doc(hidden)]
-    pub async fn garbage_rows(&self) -> Result<u64, Error> {
-        self.leaders.garbage_rows().await.map_err(|_| Error::unavailable("this node cannot read its files"))
-    }
-
-    /// For a unit test: when the next reminder, message or expiry is due on this node. It passes over the reminders for whose kind and
-    /// name `may_be_late` is true.
-    #[doc(hidden)]
-    pub async fn next_due(&self, may_be_late: fn(&str, &str) -> bool) -> Result<Option<Instant>, Error> {
-        match self.leaders.next_due(may_be_late).await {
-            Ok(due) => Ok(due.map(tokio::time::Instant::into_std)),
-            Err(_) => Err(Error::unavailable("this node cannot read its files")),
-        }
-    }
-
-    /// For a unit test: whether a commit, a message, a transaction or a batch of events is under way on this node.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_busy(&self) -> bool {
-        self.leaders.is_busy()
-    }
-
-    /// For a unit test: how much [work](Caller::begin_work) has not ended.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn work_count(&self) -> usize {
-        self.node.client.work.count()
     }
 
     /// The shards that have permanently lost their quorum. A voter is lost if its node was removed from the ring, or answers

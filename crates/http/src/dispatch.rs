@@ -13,6 +13,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, Version};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use durable::Caller;
+use durable::seams::hosting::HostingCaller;
 use genserver::trace::{self, Trace, TraceContext};
 use netkernel::host;
 use tokio::sync::Semaphore;

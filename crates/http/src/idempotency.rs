@@ -1,6 +1,7 @@
 //! The header `Idempotency-Key`, which is bare or a string of RFC 8941.
 
 use durable::Caller;
+use durable::seams::absence::AbsenceAddr;
 
 use crate::api::Action;
 use crate::endpoint::{Endpoint, KEY_BYTES_MAX};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use durable::seams::hosting::HostingCaller;
 use netkernel::host;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use durable::seams::hosting::HostingCaller;
 use netkernel::host::{self, Tasks, watch};
 use tokio::sync::Notify;
 use tokio::time::Instant;

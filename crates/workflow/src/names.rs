@@ -5,8 +5,10 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use durable::names::{Name, SortKey, checked};
-use durable::{Caller, IndexValues, Service, SpawnError};
+use durable::names::{Name, SortKey};
+use durable::seams::hosting::{HostingService, checked};
+use durable::seams::promises::IndexValues;
+use durable::{Caller, Service, SpawnError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -35,7 +35,7 @@ const WRAPPERS: &[(&str, &str)] = &[
 ];
 
 /// Hidden modules that only our own crates use. Those pin each other, so they agree on the version of a foreign type.
-const INTERNAL: &[&str] = &["crates/durable/src/times.rs", "crates/netkernel/src/input/text.rs"];
+const INTERNAL: &[&str] = &["crates/durable/src/seams/times.rs", "crates/netkernel/src/input/text.rs"];
 
 pub(super) fn check(repo: &Repo) -> Vec<Breach> {
     let mut public: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ::values::signature::TimeKind;
 use ::values::stored::Tree;
 use clap::ValueEnum;
-use clusterluck::durable::times::{self, Mistake, Order};
+use clusterluck::durable::seams::times::{self, Mistake, Order};
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clusterluck::app::prelude::*;
 use clusterluck::durable::Feed;
+use clusterluck::durable::seams::testing::TestingStore;
 use clusterluck::metrics::open_metrics;
 use clusterluck::sim::{self, Nodes, SECOND, Simulation, World};
 use tokio::task::JoinSet;

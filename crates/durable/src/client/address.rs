@@ -178,7 +178,7 @@ impl<S> Durable<S> {
 
 /// The durable server of one key. It can be sent in messages, and kept in a state.
 pub struct DurableAddr<S> {
-    pub(super) client: Arc<Client>,
+    pub(crate) client: Arc<Client>,
     key: Result<Key, Error>,
     pub(crate) declared: DeclaredTag,
     server: PhantomData<fn(S)>,

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use genserver::signature::{Signature, Signatures};
-use genserver::{Callers, System, Tagged, trace};
+use genserver::{Callers, System, Tagged};
 use keyed::Key;
+use tokio::time::Instant;
 
-use crate::client::transaction::Refused;
 use crate::client::{self, Client, DeclaredTag};
 use crate::error::Error;
 use crate::format::refusals::Refusals;
 use crate::format::signed;
-use crate::format::wire::{Answered, Part};
+use crate::format::wire::Part;
 
-pub(super) type Decode<R> = fn(&System, &Bytes, &Signature) -> Result<R, Error>;
+pub(crate) type Decode<R> = fn(&System, &Bytes, &Signature) -> Result<R, Error>;
 
 /// A message to a durable server. Await it.
 ///
@@ -32,18 +32,18 @@ pub(super) type Decode<R> = fn(&System, &Bytes, &Signature) -> Result<R, Error>;
 /// If the future is dropped, the message may still take effect, once.
 #[must_use = "nothing is sent unless it is awaited"]
 pub struct DurableCall<R> {
-    pub(super) client: Arc<Client>,
-    pub(super) message: Result<(Key, Tagged), Error>,
-    pub(super) signatures: Signatures,
+    pub(crate) client: Arc<Client>,
+    pub(crate) message: Result<(Key, Tagged), Error>,
+    pub(crate) signatures: Signatures,
     /// The form that an earlier release sent. Its receipt may be stored under the same idempotency key.
-    pub(super) older: Option<Box<(Tagged, Signatures)>>,
+    pub(crate) older: Option<Box<(Tagged, Signatures)>>,
     /// `None` for a cast.
-    pub(super) refusals: Option<fn() -> Refusals>,
-    pub(super) idempotency_key: Option<String>,
-    pub(super) timeout: Option<Duration>,
-    pub(super) callers: Option<Callers>,
-    pub(super) declared: DeclaredTag,
-    pub(super) decode: Decode<R>,
+    pub(crate) refusals: Option<fn() -> Refusals>,
+    pub(crate) idempotency_key: Option<String>,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) callers: Option<Callers>,
+    pub(crate) declared: DeclaredTag,
+    pub(crate) decode: Decode<R>,
 }
 
 impl<R> DurableCall<R> {
@@ -59,45 +59,6 @@ impl<R> DurableCall<R> {
     pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
         self.idempotency_key = Some(key.into());
         self
-    }
-
-    /// For a call that a handler makes from another thread: names the servers that wait for it, so that a cycle is detected.
-    #[doc(hidden)]
-    pub fn waited_for_by(mut self, callers: Callers) -> Self {
-        self.callers = Some(callers);
-        self
-    }
-
-    /// If the idempotency key is used, sends the message of `older`, whose receipt an earlier release may have stored.
-    #[doc(hidden)]
-    pub fn or_older_form(mut self, older: Self) -> Self {
-        self.older = older.message.ok().map(|(_, message)| Box::new((message, older.signatures)));
-        self
-    }
-
-    /// For [`send_call`](crate::DurableCx::send_call). `None` for a cast, and for a call that no transaction would take.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn prepared(&self) -> Option<PreparedCall> {
-        let part = self.part().ok().filter(|part| !part.is_cast)?;
-        Some(PreparedCall {
-            part,
-            signatures: self.signatures.clone(),
-            declared: self.declared,
-            trace: trace::encode(&trace::capture()).into(),
-        })
-    }
-
-    /// The reply in the answer to this call, and whether that is a refusal.
-    #[doc(hidden)]
-    pub fn reply_in(&self, answered: &Answered) -> Result<Result<R, Refused<R>>, Error> {
-        let encoded = answered.reply.clone()?;
-        let reply = self.decode(&self.client.system, &encoded)?;
-        Ok(if self.part()?.refusals.include(&encoded) {
-            Err(Refused { position: 0, reply })
-        } else {
-            Ok(reply)
-        })
     }
 
     /// The call as a part of a transaction.
@@ -120,10 +81,22 @@ impl<R> DurableCall<R> {
         let (signature, reply) = signed::unframe(reply.clone());
         (self.decode)(system, &reply, &signature)
     }
+
+    pub(crate) fn copy_until(&self, deadline: Instant) -> Self {
+        Self {
+            client: Arc::clone(&self.client),
+            message: self.message.clone(),
+            signatures: self.signatures.clone(),
+            older: self.older.clone(),
+            idempotency_key: self.idempotency_key.clone(),
+            timeout: Some(deadline.saturating_duration_since(Instant::now())),
+            callers: self.callers.clone(),
+            ..*self
+        }
+    }
 }
 
 /// A call without its types.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct PreparedCall {
     pub(crate) part: Part,

@@ -1,12 +1,10 @@
 //! The handle from which all others come.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::select_ok;
 use genserver::{System, Wire};
 use keyed::Owners;
-use netkernel::NodeId;
 use serde::de::DeserializeOwned;
 
 use super::Client;
@@ -16,11 +14,9 @@ use super::calls::Calls;
 use super::events::Events;
 use super::registers::Registers;
 use super::transaction::Transaction;
-use super::work::Work;
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::format::rows::Page;
-use crate::format::selection::Selection;
 use crate::format::wire::Operation;
 
 /// Calls a cluster's durable store, from a member or from outside. Cloning is cheap.
@@ -50,13 +46,6 @@ impl Caller {
     #[must_use]
     pub fn kind<S>(&self, kind: &str) -> Durable<S> {
         Durable::new(Arc::clone(&self.0), kind)
-    }
-
-    /// A [resource](crate::Kind::resource) of a kind, if this node has declared that kind.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn resource<T: Clone + 'static>(&self, kind: &str) -> Option<T> {
-        self.0.resources.get()?(kind)?.get().cloned()
     }
 
     /// The registers of a name of up to 63 bytes without `/`. They need no declaration.
@@ -131,25 +120,6 @@ impl Caller {
         self.0.ask_about(&key, &Operation::SkipEvent { stream, consumer, event }).await
     }
 
-    /// The members that are up and run a kind, sorted. Only a node that has the store open knows any.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn members_with(&self, kind: &str) -> Vec<NodeId> {
-        self.0.host.get().and_then(Weak::upgrade).map(|host| host.members_with(kind)).unwrap_or_default()
-    }
-
-    /// Has [`Service::finish_work`](crate::Service::finish_work) wait.
-    #[doc(hidden)]
-    pub fn begin_work(&self) -> Work {
-        self.0.work.begin()
-    }
-
-    /// Waits until this node has begun to [finish its work](crate::Service::finish_work). On a client it never returns.
-    #[doc(hidden)]
-    pub async fn stopping(&self) {
-        self.0.work.stopping().await;
-    }
-
     /// The kinds, indexes and streams of the store, with the lag of each consumer.
     ///
     /// # Errors
@@ -170,22 +140,6 @@ impl Caller {
         self.0.ask_all::<Page>(&empty_scan(), deadline).await.map(drop)
     }
 
-    /// Like [`ready`](Self::ready), but one shard is enough.
-    #[doc(hidden)]
-    pub async fn reach_any_shard(&self, within: Duration) -> Result<(), Error> {
-        let deadline = self.0.deadline(Some(within));
-        let scan = empty_scan();
-        loop {
-            let shards = self.0.shards(deadline).await?;
-            let asked =
-                Vec::from_iter(shards.routes().map(|route| Box::pin(self.0.send_to(route, &scan, deadline))));
-            match select_ok(asked).await {
-                Err(_) if self.0.is_outdated(&shards) => {}
-                answer => return answer.map(drop),
-            }
-        }
-    }
-
     /// Begins an online backup. Replies and messages between servers wait briefly while it begins.
     ///
     /// # Errors
@@ -194,15 +148,9 @@ impl Caller {
     pub async fn backup(&self) -> Result<Backup, Error> {
         Backup::begin(Arc::clone(&self.0)).await
     }
-
-    /// Begins a backup of only these states and elements, which is for an export and never for a restore.
-    #[doc(hidden)]
-    pub async fn export(&self, selection: &Selection) -> Result<Backup, Error> {
-        Ok(self.backup().await?.only(selection))
-    }
 }
 
-fn empty_scan() -> Operation {
+pub(crate) fn empty_scan() -> Operation {
     Operation::Scan { prefix: NO_KIND.to_owned(), from: bytes::Bytes::new(), limit: 1, with_states: false }
 }
 

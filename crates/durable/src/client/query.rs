@@ -49,7 +49,6 @@ pub struct Query<K, V, O = Ordered> {
 }
 
 /// The first elements of the keys of an index.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ParsedPrefix(pub(crate) Span);
 
@@ -88,10 +87,8 @@ impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
         self.within(ordered::prefix(first), |selection| &mut selection.prefixes)
     }
 
-    /// Like [`prefix`](Self::prefix), for elements that were given as text.
-    #[doc(hidden)]
-    pub fn parsed_prefix(self, prefix: &ParsedPrefix) -> Self {
-        self.within(Ok(prefix.0.clone()), |selection| &mut selection.prefixes)
+    pub(crate) fn within_prefix(self, prefix: Span) -> Self {
+        self.within(Ok(prefix), |selection| &mut selection.prefixes)
     }
 
     /// Reads in descending order.

@@ -189,7 +189,7 @@ impl<T: Wire> Registers<T> {
 #[must_use = "nothing is written unless it is awaited"]
 pub struct Write {
     to: DurableAddr<Register>,
-    put: Result<Put, Error>,
+    pub(crate) put: Result<Put, Error>,
     typed: Option<Typed>,
     idempotency_key: Option<String>,
     timeout: Option<Duration>,
@@ -223,13 +223,6 @@ impl Write {
     /// As [`DurableCall::timeout`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
-        self
-    }
-
-    /// Keeps the stored fields that the classes of a value in JSON lack. The Python package describes them.
-    #[doc(hidden)]
-    pub fn with_classes(mut self, classes: Option<String>) -> Self {
-        self.put = self.put.and_then(|put| put.with_classes(classes).map_err(Error::invalid));
         self
     }
 

@@ -9,8 +9,8 @@ use shards::rows::Span;
 use super::merge::Merge;
 use crate::client::Client;
 use crate::error::Error;
+use crate::format::rows;
 use crate::format::rows::turns::{parse_state, state};
-use crate::format::rows::{self, Expiring};
 use crate::format::wire::Operation;
 
 /// The keys of a kind, from [`Durable::keys`](crate::Durable::keys).
@@ -48,23 +48,9 @@ impl Keys {
         Ok(keys)
     }
 
-    /// Like [`take`](Self::take), each key with what `judge` says about its state, which [`State`](crate::export::State) decodes.
-    #[doc(hidden)]
-    pub async fn take_judged(
-        self,
-        limit: usize,
-        judge: fn(&[u8]) -> bool,
-    ) -> Result<Vec<(String, bool)>, Error> {
-        let mut scan = Scan { with_states: true, store: None, ..self.0 };
-        let mut keys = Vec::new();
-        while keys.len() < limit
-            && let Some((key, row)) = scan.next().await?
-        {
-            let (_, state) =
-                postcard::take_from_bytes::<Expiring<()>>(&row).map_err(|_| Error::UnreadableReply)?;
-            keys.push((key, judge(state)));
-        }
-        Ok(keys)
+    /// The same keys, each with the row of its state.
+    pub(crate) fn with_states(self) -> Scan {
+        Scan { with_states: true, store: None, ..self.0 }
     }
 }
 

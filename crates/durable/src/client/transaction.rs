@@ -29,7 +29,7 @@ pub struct Transaction<C> {
     calls: C,
     idempotency_key: Option<String>,
     timeout: Option<Duration>,
-    callers: Option<Callers>,
+    pub(crate) callers: Option<Callers>,
     conclusion: Option<Result<Part, Error>>,
 }
 
@@ -67,13 +67,6 @@ impl<C> Transaction<C> {
     /// reject a repetition however much later. If it rejects the [`Conclusion`], the error is [`Error::RolledBack`].
     pub fn concluded_by<S: HandleCall<Conclusion>>(mut self, key: &DurableAddr<S>, ticket: u64) -> Self {
         self.conclusion = Some(key.call(Conclusion::new(ticket)).part());
-        self
-    }
-
-    /// As [`DurableCall::waited_for_by`](crate::DurableCall::waited_for_by).
-    #[doc(hidden)]
-    pub fn waited_for_by(mut self, callers: Callers) -> Self {
-        self.callers = Some(callers);
         self
     }
 }

@@ -21,7 +21,6 @@ struct State {
 }
 
 /// A graceful stop of the node waits until it is dropped.
-#[doc(hidden)]
 #[derive(Debug)]
 #[must_use = "dropping it ends the work"]
 pub struct Work(Arc<InFlight>);

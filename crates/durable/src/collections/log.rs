@@ -84,13 +84,7 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
         self.append(&entry, Trust::None)
     }
 
-    /// Like `push`, for a [trusted type](crate::Kind::trusted_types).
-    #[doc(hidden)]
-    pub fn push_trusted(&mut self, entry: &T) -> u64 {
-        self.append(entry, Trust::Tested)
-    }
-
-    fn append(&mut self, entry: &T, trust: Trust) -> u64 {
+    pub(crate) fn append(&mut self, entry: &T, trust: Trust) -> u64 {
         let Range { start, end } = self.numbers();
         match elements::encode(entry, trust) {
             Ok(encoded) => {

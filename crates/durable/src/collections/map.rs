@@ -117,13 +117,7 @@ impl<K: MapKey + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> 
         self.store(key, value, Trust::None).await
     }
 
-    /// Like `insert`, for a [trusted type](crate::Kind::trusted_types).
-    #[doc(hidden)]
-    pub async fn insert_trusted(&mut self, key: K, value: V) -> bool {
-        self.store(key, value, Trust::Tested).await
-    }
-
-    async fn store(&mut self, key: K, value: V, trust: Trust) -> bool {
+    pub(crate) async fn store(&mut self, key: K, value: V, trust: Trust) -> bool {
         let encoded = keys::encode(&key).and_then(|key| Ok((key, elements::encode(&value, trust)?)));
         let Ok((key, mut encoded)) = encoded.inspect_err(|reason| self.handle.reject(reason)) else {
             return false;

@@ -9,7 +9,7 @@
 //! States, keys and values are texts of JSON. Only a stored one may have fields that its class lacks.
 
 use bytes::Bytes;
-use genserver::{GenServer, JsonFailure, Wire};
+use genserver::JsonFailure;
 use netkernel::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,10 +19,10 @@ use values::stored::{self, Tree, Value};
 use super::{ImportRow, Rejection, Target};
 use crate::error::Error;
 use crate::format::rows::collections::Header;
-use crate::kind::{AnyKind, Kind};
+use crate::kind::AnyKind;
 
-/// The resource that [`Kind::import_through`] sets.
-pub(super) struct Foreign(Box<Ask>);
+/// The resource that [`import_through`](crate::seams::foreign::ForeignKind::import_through) sets.
+pub(crate) struct Foreign(pub(crate) Box<Ask>);
 
 type Ask = dyn Fn(String) -> BoxFuture<'static, Result<String, JsonFailure>> + Send + Sync;
 
@@ -42,18 +42,6 @@ struct Given {
 }
 
 type Read = (String, Vec<(String, String)>);
-
-impl<S: GenServer + Wire> Kind<S> {
-    /// For servers in other languages, whose types only they can describe and check. `import/foreign.rs` has the requests.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn import_through<F>(self, ask: impl Fn(String) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<String, JsonFailure>> + Send + 'static,
-    {
-        self.resource(Foreign(Box::new(move |request| Box::pin(ask(request)))))
-    }
-}
 
 impl Foreign {
     pub(super) fn of(kind: &dyn AnyKind) -> Option<&Self> {

@@ -24,7 +24,6 @@ pub(crate) struct Function {
 }
 
 /// The values of one state in an index, for a layer that handles a failing function itself.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct IndexValues(Vec<Bytes>);
 

@@ -37,7 +37,7 @@ pub(crate) struct RequestId {
     pub(crate) is_named: bool,
     /// A first attempt that changes nothing needs no receipt. A retry does, or a delayed first attempt could still take effect.
     pub(crate) needs_receipt: bool,
-    /// Of a message with an idempotency key that is in JSON, or has a [declared meaning](crate::Kind::meaning_of).
+    /// Of a message with an idempotency key that is in JSON, or has a [declared meaning](crate::seams::promises::PromisingKind::meaning_of).
     pub(crate) meaning: Option<Meaning>,
     pub(crate) origin: Origin,
     /// Its caller has sent signatures, and reads signed replies.
@@ -302,36 +302,4 @@ pub(crate) fn write_receipt(
 }
 
 #[cfg(test)]
-mod stored;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn attempt(number: u64, is_retry: bool) -> RequestId {
-        let message = Tagged { tag: "m".to_owned(), version: 1, body: Bytes::new() };
-        let identity = Identity::Slot { slot: (1, 2), number, is_retry };
-        RequestId::of(
-            &Call { key: Key::new("a", "b").unwrap(), message, is_cast: false, identity },
-            &Signatures::default(),
-        )
-    }
-
-    #[test]
-    fn a_receipt_answers_its_call_rejects_earlier_ones_and_admits_later_ones() {
-        let reply = Ok(Bytes::from_static(b"reply"));
-        let receipt = || StoredReceipt {
-            receipt: Receipt { call: 5, reply: reply.clone() },
-            origin: None,
-            types: None,
-        };
-        assert_eq!(attempt(5, true).replay(receipt()), Some(reply.clone()));
-        assert!(matches!(attempt(4, false).replay(receipt()), Some(Err(Error::Unavailable { .. }))));
-        assert_eq!(attempt(6, false).replay(receipt()), None);
-    }
-
-    #[test]
-    fn only_a_retry_needs_a_receipt_when_it_changes_nothing() {
-        assert_eq!([false, true].map(|is_retry| attempt(1, is_retry).needs_receipt), [false, true]);
-    }
-}
+mod tests;

@@ -62,7 +62,7 @@ pub(crate) fn send_from(
     (writes, releases)
 }
 
-/// Wakes a key for its new messages: now if it may [run them early](crate::Kind::runs_early), or else by the returned release.
+/// Wakes a key for its new messages: now if it may [run them early](crate::seams::promises::PromisingKind::runs_early), or else by the returned release.
 pub(crate) fn wake(leader: &Leader, state: &mut State, key: &Key) -> Option<Release> {
     let is_early = leader.node.kind(key.kind()).is_ok_and(|kind| !kind.options().early.is_empty());
     let is_woken = is_early && state.mailboxes.wake_if_active(key);

@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use genserver::{System, Wire};
 use serde::de::DeserializeOwned;
-use values::stored::Value;
 
 use super::{Field, MapKey, Name, Server};
 use crate::client::caller::Caller;
 use crate::client::change_reader::ChangeReader;
-use crate::client::changes::{Decode, RowChange, decode_row, decode_untyped};
+use crate::client::changes::{Decode, RowChange, decode_row};
 use crate::collections::{Log, Map, without_rows};
 use crate::error::SpawnError;
 use crate::feed::Feed;
@@ -18,7 +17,6 @@ use crate::format::encoding;
 use crate::format::rows::changes::{StoredChange, Subject};
 use crate::kind;
 use crate::service::Service;
-use crate::store::Store;
 use crate::stream::check_consumers;
 
 /// The changes of a kind's states or of a collection's rows, from [`Server::changes`] or [`Field::changes`]. Its handle is a
@@ -103,24 +101,6 @@ impl<T: 'static> Name for Changes<T> {
 
     fn handle(self, store: &Caller) -> ChangeReader<T> {
         ChangeReader::new(Arc::clone(&store.0), self.subject(), self.decode)
-    }
-}
-
-impl Store {
-    /// Declares the changes of a kind's states without their type. It is for servers in other languages.
-    #[doc(hidden)]
-    pub fn declare_changes(&self, kind: &str, feed: Feed<Value>) -> Result<(), SpawnError> {
-        self.node().add_feed(Subject { kind, field: None }, feed.into_declared(decode_untyped))
-    }
-
-    /// Like `declare_changes`, for a collection.
-    #[doc(hidden)]
-    pub fn declare_row_changes(
-        &self,
-        (kind, field): (&str, &str),
-        feed: Feed<RowChange<Value, Value>>,
-    ) -> Result<(), SpawnError> {
-        self.node().add_feed(Subject { kind, field: Some(field) }, feed.into_declared(decode_row))
     }
 }
 

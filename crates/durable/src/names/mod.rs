@@ -50,18 +50,18 @@ use crate::client::address::Durable;
 use crate::client::caller::Caller;
 use crate::client::events::Events;
 use crate::client::follow::Follower;
-pub use crate::client::query::ParsedPrefix;
 use crate::client::query::Query;
 use crate::client::registers::Registers;
 use crate::collections::{Log, Map};
 use crate::effects::{DurableCx, emit_checked};
 use crate::error::SpawnError;
-pub use crate::format::sort_key::{ElementText, HasOrder, MapKey, Ordered, SortKey, Unordered};
 use crate::format::value_type::ValueType;
 use crate::kind::index::Function;
 use crate::kind::{AnyKind, Kind};
 use crate::service::Service;
 use crate::stream::Stream;
+
+pub use crate::format::sort_key::{ElementText, HasOrder, MapKey, Ordered, SortKey, Unordered};
 
 /// A constant that `get` turns into a handle.
 #[diagnostic::on_unimplemented(
@@ -147,7 +147,7 @@ impl<S: GenServer + Wire> Server<S> {
     /// [`SpawnError`]
     pub fn declare(self, node: &Service, kind: Kind<S>) -> Result<(), SpawnError> {
         self.check(&kind)?;
-        node.declare(self.name, kind.rolling_back_on_err())
+        node.node().add_kind(self.name, Arc::new(kind.rolling_back_on_err()))
     }
 }
 
@@ -190,9 +190,8 @@ impl<S, K: SortKey> Name for Index<S, K> {
     }
 }
 
-/// The handle of an [`Index`]. It is public for the indexes of workflows.
-#[doc(hidden)]
-pub fn declared_index<S, K: SortKey>(kind: &Durable<S>, name: &str) -> Query<K, String> {
+/// The handle of an [`Index`].
+pub(crate) fn declared_index<S, K: SortKey>(kind: &Durable<S>, name: &str) -> Query<K, String> {
     kind.index::<K>(name).with_exact_keys()
 }
 
@@ -369,10 +368,8 @@ macro_rules! constants {
 
 constants!(Server<S>, Index<S, K>, Field<C>, EventStream<E>, Register<T>);
 
-/// Returns a valid name, and panics for any other. It is public for the constants of workflows.
-#[doc(hidden)]
-#[must_use]
-pub const fn checked(name: &'static str, bytes_max: usize) -> &'static str {
+/// Returns a valid name, and panics for any other.
+pub(crate) const fn checked(name: &'static str, bytes_max: usize) -> &'static str {
     assert!(!name.is_empty(), "a name cannot be empty");
     assert!(name.len() <= bytes_max, "this name is too long");
     assert!(name.as_bytes()[0] != b'$', "a name cannot begin with `$`");

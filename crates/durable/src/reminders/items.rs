@@ -80,7 +80,7 @@ impl Items {
     ///
     /// A reminder's side effects must follow its commit. And if an item ended the process before it was stored, its sender would
     /// bring it to every new leader. A cast from outside runs at once, so that its sender's next call sees its effect. So does a
-    /// message that [`is_early`](crate::Kind::runs_early).
+    /// message that [`is_early`](crate::seams::promises::PromisingKind::runs_early).
     pub(crate) async fn next_due(
         &mut self,
         until_ms: u64,

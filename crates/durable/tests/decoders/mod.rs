@@ -117,7 +117,11 @@ pub(crate) fn value(cbor: &[u8]) -> bool {
     drop(cbor::decode_grown::<Typed>(cbor));
     drop(cbor::decode::<FromJson>(cbor));
     drop(cbor::decode::<(ByNumber<f64>, ByTime<String>, Descending<Value>)>(cbor));
-    drop(durable::replace_value(cbor, &Tagged::One { of: None, ip: None }, cbor::Form::Readable));
+    drop(durable::seams::testing::replace_value(
+        cbor,
+        &Tagged::One { of: None, ip: None },
+        cbor::Form::Readable,
+    ));
     let Ok((value, _)) = cbor::decode::<Value>(cbor) else { return false };
     assert_eq!(cbor::decode::<Value>(&cbor::encode(&value).unwrap()).unwrap().0, value);
     drop(Value::parse_key(&value.key_text(), Some(&value)));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use durable::seams::foreign::ForeignStore;
 use durable::{Feed, Log, Map, Value};
 use genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Tagged, Wire};
 use serde::{Deserialize, Serialize};

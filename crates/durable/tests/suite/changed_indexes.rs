@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use durable::macros::Wire;
+use durable::seams::promises::PromisingKind;
 use durable::{ByNumber, Durable, Error, Kind, Store};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};

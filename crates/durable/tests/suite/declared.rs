@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use durable::macros::{Wire, server};
 use durable::names::{EventStream, Field, GetByName, Index, Register, Server};
+use durable::seams::hosting::HostingService;
 use durable::{DurableCx, Error, Kind, Log, Settings, Store, Stream, field};
 use futures_util::{StreamExt, TryStreamExt};
 use genserver::{Cx, JsonRequest, Routes};

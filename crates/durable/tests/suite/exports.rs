@@ -1,6 +1,6 @@
 //! The cut of a backup, and of an export.
 
-use durable::export::{BackupReader, Selection};
+use durable::seams::export::{BackupReader, Selection};
 use durable::{Backup, Store};
 use sim::SECOND;
 use tokio::time::{Instant, timeout};

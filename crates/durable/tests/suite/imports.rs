@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use durable::export::Selection;
-use durable::import::{Action, Batch, ImportRow, Outcome};
 use durable::macros::Wire;
+use durable::seams::export::Selection;
+use durable::seams::import::{Action, Batch, ImportRow, Outcome};
+use durable::seams::tools::ToolsCaller;
 use durable::{Kind, Store};
 use serde::{Deserialize, Serialize};
 use sim::SECOND;

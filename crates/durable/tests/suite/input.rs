@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use durable::macros::Wire;
-use durable::{AsStored, ByNumber, ByTime, Descending, Error, JsonBounds, Kind, ToolQuery, Value};
+use durable::seams::tools::{JsonBounds, ToolQuery};
+use durable::{AsStored, ByNumber, ByTime, Descending, Error, Kind, Value};
 use genserver::{JsonMessage, JsonRequest, System};
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};

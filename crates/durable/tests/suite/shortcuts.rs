@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use durable::macros::Wire;
+use durable::seams::messaging::MessagingCx;
+use durable::seams::promises::{PromisingKind, TrustedLog};
 use durable::{DurableAddr, DurableCx, Kind, Log, Store};
 use futures_util::future::try_join_all;
 use genserver::{Cx, Outcome};

@@ -356,13 +356,17 @@ fn a_variant_deep_in_a_row_or_a_value_of_a_workflow_is_kept_or_rejected() {
 
     for (sample, item) in samples().into_iter().enumerate() {
         let row = (1, vec![Some(item)]);
-        match durable::write_value(&row, Form::Readable) {
+        match durable::seams::testing::write_value(&row, Form::Readable) {
             Ok(stored) => assert_eq!(row, cbor::decode(&stored).unwrap().0),
             Err(error) => assert!(sample >= 3 && error.contains("narrower variant"), "{error}"),
         }
     }
     let phones = vec![Either::<String, _>::Second(Phone("1".to_owned()))];
-    assert!(durable::write_value(&phones, Form::Readable).unwrap_err().contains("narrower variant"));
+    assert!(
+        durable::seams::testing::write_value(&phones, Form::Readable)
+            .unwrap_err()
+            .contains("narrower variant")
+    );
 }
 
 build!(long_floats, Either<bool, f64>);

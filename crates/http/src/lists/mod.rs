@@ -4,7 +4,8 @@
 mod views;
 
 use axum::http::Uri;
-use durable::names::{ElementText, Index, ParsedPrefix, SortKey};
+use durable::names::{ElementText, Index, SortKey};
+use durable::seams::tools::{ParsedPrefix, ToolsQuery};
 use durable::{Error, Query};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -2,6 +2,7 @@
 
 use durable::Caller;
 use durable::names::SortKey;
+use durable::seams::tools::ToolsQuery;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;

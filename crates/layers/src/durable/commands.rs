@@ -10,7 +10,8 @@ use control::{
     Failure, InitStore, InspectKey, JsonMessage, LostShard, PendingInfo, RecoverStore, RetryFailing,
     SetGrowing, SetReplicationFactor, ShardInfo, ShardReplica, Shards, SplitShard, StoreInfo, StoredKey,
 };
-use durable::export::Selection;
+use durable::seams::export::Selection;
+use durable::seams::tools::ToolsCaller;
 use durable::{Collection, DurableCall, Pending, Recovery, ReplicaStatus, ShardStatus};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use genserver::{JsonCast, JsonRequest};

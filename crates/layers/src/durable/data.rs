@@ -11,7 +11,8 @@ use control::{
     ListDurableKeys, LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream, RemoveConsumer,
     RescanFeed, RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
 };
-use durable::{Catalog, Error, Event, Follower, JsonBounds, Query, ToolQuery, Value};
+use durable::seams::tools::{JsonBounds, ToolQuery};
+use durable::{Catalog, Error, Event, Follower, Query, Value};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 

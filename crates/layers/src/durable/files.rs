@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use control::server::Commands;
 use control::{BackupPart, DescribeImport, ExportKinds, Failure, ImportRows};
-use durable::export::Selection;
+use durable::seams::export::Selection;
+use durable::seams::tools::ToolsCaller;
 
 use super::DurableLayer;
 use super::names::failure;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use clusterluck::durable::seams::testing::TestingStore;
 use clusterluck::durable::{self, Batch, Caller, Store};
 use clusterluck::genserver::Executed;
 use clusterluck::sim::{self, Nodes, SECOND, World};

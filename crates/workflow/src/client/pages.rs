@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::SystemTime;
 
 use durable::Query;
+use durable::seams::tools::ToolsKeys;
 use futures_util::future::try_join_all;
 use serde::de::DeserializeOwned;
 

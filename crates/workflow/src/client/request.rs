@@ -3,6 +3,8 @@
 use std::future::IntoFuture;
 use std::time::Duration;
 
+use durable::seams::absence::AbsenceCall;
+use durable::seams::messaging::MessagingCall;
 use durable::{DurableAddr, DurableCall};
 use genserver::{HandleCall, Request, Wire};
 use netkernel::BoxFuture;

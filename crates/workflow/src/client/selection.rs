@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use durable::seams::absence::AbsenceDurable;
 use futures_util::{StreamExt, stream};
 
 use crate::client::Workflows;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use durable::seams::hosting::HostingService;
 use durable::{Caller, Schedule, Service, SpawnError};
 use genserver::Resources;
 use netkernel::host::{self, Tasks};
@@ -128,7 +129,7 @@ impl Settings {
             failures: FailureLog::default(),
             build: self
                 .build
-                .or_else(durable::build_of_program)
+                .or_else(durable::seams::hosting::build_of_program)
                 .unwrap_or_else(|| format!("{:012x}", process % (1 << 48))),
             is_strict: self.is_strict,
             early_signals: self.early_signals,

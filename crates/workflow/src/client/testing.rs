@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use durable::seams::hosting::HostingCaller;
 use netkernel::host;
 
 use super::Run;

@@ -4,7 +4,10 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
-use durable::names::{ParsedPrefix, SortKey, declared_index};
+use durable::names::SortKey;
+use durable::seams::absence::AbsenceDurable;
+use durable::seams::promises::declared_index;
+use durable::seams::tools::{ParsedPrefix, ToolsQuery};
 use durable::{Caller, Query};
 use futures_util::{StreamExt, stream};
 use serde::Serialize;

@@ -6,7 +6,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use durable::{Caller, DurableAddr, IndexValues, Schedule};
+use durable::seams::promises::IndexValues;
+use durable::{Caller, DurableAddr, Schedule};
 use genserver::{Resources, System};
 use netkernel::BoxFuture;
 use netkernel::host::Tasks;

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker, ready};
 
-use durable::__private::{with_requests, without_requests};
+use durable::seams::hosting::{with_requests, without_requests};
 use futures_util::task::AtomicWaker;
 use netkernel::BoxFuture;
 use tokio::task::coop;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use durable::{Committed, PreparedCall, Value};
+use durable::seams::messaging::PreparedCall;
+use durable::{Committed, Value};
 use tokio::sync::oneshot;
 
 use crate::format::deaths::{Death, Process, Trial};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use durable::Answered;
+use durable::seams::messaging::Answered;
 use netkernel::NodeId;
 use serde::{Deserialize, Serialize};
 

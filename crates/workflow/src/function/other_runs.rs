@@ -2,8 +2,8 @@
 
 use std::future::poll_fn;
 
-use durable::__private::with_requests;
 use durable::DurableAddr;
+use durable::seams::hosting::with_requests;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

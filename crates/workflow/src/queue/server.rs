@@ -8,6 +8,8 @@ mod workers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use durable::seams::messaging::MessagingCx;
+use durable::seams::promises::{PromisingKind, TrustedMap};
 use durable::{DurableAddr, DurableCx, Map};
 use genserver::{Cx, GenServer, HandleCast, InitError, Outcome, Routes, Wire};
 use serde::{Deserialize, Serialize};

@@ -73,6 +73,6 @@ impl ExportedRun {
 
 /// Whether the row of a state is that of a run or a schedule. An unreadable one counts as that.
 pub(crate) fn has_run(row: &[u8]) -> bool {
-    let state = durable::export::State::decode(row);
+    let state = durable::seams::export::State::decode(row);
     !state.is_ok_and(|state| matches!(ExportedRun::decode(&state.cbor), Ok(None)))
 }

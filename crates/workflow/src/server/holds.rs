@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use durable::seams::hosting::HostingCaller;
+use durable::seams::messaging::MessagingCx;
 use durable::{DurableCx, Query};
 use genserver::{Cx, HandleCast, Outcome};
 use netkernel::host;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use durable::Log;
+use durable::seams::promises::TrustedLog;
 use serde::{Deserialize, Serialize};
 
 use crate::execution::report::Report;

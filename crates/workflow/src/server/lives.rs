@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use durable::__private::{leave_tombstone, read_tombstone};
+use durable::seams::hosting::{leave_tombstone, read_tombstone};
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use durable::DurableCx;
+use durable::seams::hosting::HostingCx;
+use durable::seams::messaging::MessagingCx;
 use genserver::Cx;
 
 use super::{Server, admission, definition, tasks};

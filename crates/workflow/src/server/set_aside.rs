@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use durable::seams::messaging::MessagingCx;
 use durable::{DurableCx, Log};
 use genserver::{Cx, HandleCast, Outcome};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,7 @@
 //! The idempotency keys of a run's signals. They are rows of the run, so they outlast the store's receipts, and end with the run.
 
-use durable::{DurableCx, Map};
+use durable::Map;
+use durable::seams::hosting::HostingCx;
 use genserver::Cx;
 use serde::{Deserialize, Serialize};
 

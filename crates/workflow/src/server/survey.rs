@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use durable::seams::hosting::HostingCaller;
 use durable::{Caller, Schedule};
 use futures_util::future::join_all;
 use genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Request, Routes, Wire};

@@ -19,7 +19,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use clusterluck::control::ExportKinds;
 use clusterluck::durable::Archive;
-use clusterluck::durable::export::{self, Archived, BackupReader, Piece, Selection};
+use clusterluck::durable::seams::export::{self, Archived, BackupReader, Piece, Selection};
 use tokio::task::spawn_blocking;
 
 use self::names::Names;

@@ -17,7 +17,7 @@ use ::values::signature::Structure;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use clusterluck::control::DescribeImport;
-use clusterluck::durable::import::{Action, Batch, Outcome, Target};
+use clusterluck::durable::seams::import::{Action, Batch, Outcome, Target};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc;

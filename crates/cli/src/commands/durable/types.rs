@@ -3,7 +3,9 @@
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use clusterluck::control::{DescribeImport, ImportRows};
-use clusterluck::durable::import::{Action, Batch, CollectionTarget, ImportRow, Outcome, Subject, Target};
+use clusterluck::durable::seams::import::{
+    Action, Batch, CollectionTarget, ImportRow, Outcome, Subject, Target,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ::sim::Solo;
 use durable::Store;
+use durable::seams::testing::TestingStore;
 use tokio::sync::Mutex;
 use tokio::time::{self, Instant};
 #[cfg(feature = "workflow")]

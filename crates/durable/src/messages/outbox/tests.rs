@@ -1,14 +1,18 @@
 //! The outbox of a real leader, which sends to a second shard.
 
 use genserver::Tagged;
+use shards::encode;
 use tokio::time::sleep;
 
 use super::*;
+use crate::books::items::Failure;
+use crate::books::outbox::{Outbox, Outgoing};
 use crate::client::caller::Caller;
 use crate::format::registers::Register;
 use crate::format::wire::BackupStep;
 use crate::kind::Kind;
 use crate::serving::testing::{key_in, with_leader};
+use crate::status::Problem;
 
 /// No server handles it, so it stays in its inbox.
 fn message(to: &Key, bytes: usize) -> Message {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use durable::Committed;
+use durable::seams::hosting::HostingCaller;
 use futures_util::future::join_all;
 use genserver::{
     Addr, CallError, Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, ReplyTo, Request, Routes,

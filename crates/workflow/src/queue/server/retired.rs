@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use durable::seams::hosting::HostingCaller;
+use durable::seams::messaging::MessagingCx;
 use durable::{Caller, DurableCx};
 use genserver::{Cx, GenServer, HandleCast, Outcome, Routes, Wire};
 use serde::{Deserialize, Serialize};

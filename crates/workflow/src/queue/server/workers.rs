@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use durable::DurableCx;
+use durable::seams::messaging::MessagingCx;
+use durable::seams::promises::TrustedMap;
 use genserver::{Cx, GenServer, HandleCall, HandleCast, Outcome, ReplyTo};
 use netkernel::host;
 use netkernel::input::quote::shortened;

@@ -1,6 +1,7 @@
 //! The messages of a run's server.
 
-use durable::{Answered, Conclusion, DurableCx};
+use durable::seams::messaging::Answered;
+use durable::{Conclusion, DurableCx};
 use genserver::{Cx, GenServer, HandleCall, HandleCast, InitError, Outcome, ReplyTo, Routes};
 
 use super::arrivals::Sender;

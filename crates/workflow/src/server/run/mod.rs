@@ -390,5 +390,5 @@ impl Extras {
 fn if_named<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
-    if durable::is_named_form() { T::deserialize(deserializer) } else { Ok(T::default()) }
+    if durable::seams::foreign::is_named_form() { T::deserialize(deserializer) } else { Ok(T::default()) }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use clusterluck::durable::export::Selection;
+use clusterluck::durable::seams::export::Selection;
 use clusterluck::workflow::KIND_PREFIX;
 
 use crate::commands::durable::types::{is_register, stored_name};

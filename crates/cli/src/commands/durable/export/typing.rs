@@ -6,8 +6,8 @@ use std::rc::Rc;
 use ::values::stored::{self, Tree};
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
-use clusterluck::durable::export::State;
-use clusterluck::durable::import::{CollectionTarget, ImportRow, Subject, Target};
+use clusterluck::durable::seams::export::State;
+use clusterluck::durable::seams::import::{CollectionTarget, ImportRow, Subject, Target};
 
 use crate::commands::durable::types::{Reader, Types, has_versions};
 use crate::datafiles::shape::Shape;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use ::values::stored::{self, Tree};
 use anyhow::{Context, Result, anyhow};
-use clusterluck::durable::export::State;
+use clusterluck::durable::seams::export::State;
 use clusterluck::workflow::{ExportedRun, KIND_PREFIX, Payload};
 
 use super::names::Names;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use ::values::stored::{self, Tree};
 use anyhow::Result;
 use bytes::Bytes;
-use clusterluck::durable::import::{Action, ImportRow, Outcome};
+use clusterluck::durable::seams::import::{Action, ImportRow, Outcome};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::Plan;
@@ -346,7 +346,7 @@ const CALLS_OF_KEY_MAX: usize = 1_000_000;
 #[cfg(test)]
 mod tests {
     use ::values::signature::Structure;
-    use clusterluck::durable::import::Target;
+    use clusterluck::durable::seams::import::Target;
 
     use super::*;
     use crate::datafiles::spill::Spill;

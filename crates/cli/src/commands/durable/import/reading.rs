@@ -8,7 +8,7 @@ use ::values::signature::Structure;
 use ::values::stored::{self, Tree};
 use anyhow::Result;
 use bytes::Bytes;
-use clusterluck::durable::import::{Action, CollectionTarget, ImportRow, Subject};
+use clusterluck::durable::seams::import::{Action, CollectionTarget, ImportRow, Subject};
 use serde::{Deserialize, Serialize};
 
 use super::Plan;

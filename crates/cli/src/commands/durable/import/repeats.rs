@@ -1,6 +1,6 @@
 //! Decides in the dry run which states are still to be stored.
 
-use clusterluck::durable::import::{Comparison, Existing};
+use clusterluck::durable::seams::import::{Comparison, Existing};
 
 use super::batches::Origin;
 

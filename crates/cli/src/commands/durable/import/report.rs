@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use clusterluck::durable::import::{Comparison, Existing, Outcome, Rejection};
+use clusterluck::durable::seams::import::{Comparison, Existing, Outcome, Rejection};
 
 use super::batches::{Origin, Packed};
 use super::files::InputFile;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use ::values::stored::{self, Tree};
 use anyhow::Result;
-use clusterluck::durable::import::ImportRow;
+use clusterluck::durable::seams::import::ImportRow;
 
 use super::headers::take_headers;
 use crate::commands::durable::types::{Reader, Types};

@@ -2,8 +2,6 @@
 //!
 //! A time is a civil time with an offset, because jiff's `Timestamp` ends a day before the year 9999 does.
 //! Every character counts, or the text is rejected. No error repeats the text.
-//!
-//! It is not a public interface.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,6 +10,8 @@ use jiff::civil::{Date, DateTime, Time, datetime};
 use jiff::tz::{Offset, TimeZone};
 use netkernel::input::time as periods;
 use thiserror::Error;
+
+use crate::schedule;
 
 /// Why a text is not a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -96,7 +96,7 @@ pub fn in_utc(since_1970: Duration) -> Option<DateTime> {
 
 /// The zone of this IANA name. `UTC` needs no time zone database.
 pub fn zone(name: &str) -> Option<TimeZone> {
-    if name.eq_ignore_ascii_case("UTC") { Some(TimeZone::UTC) } else { TimeZone::get(name).ok() }
+    schedule::zone_named(name)
 }
 
 fn date(text: &str, order: Option<Order>) -> Result<Date, Mistake> {

@@ -1,4 +1,4 @@
-//! Tests of the receipts that a real leader stores.
+//! Receipts, and those that a real leader stores.
 
 use keyed::Key;
 
@@ -127,4 +127,28 @@ fn json_is_the_same_message_if_its_value_or_what_the_server_reads_is_the_same() 
         assert!(is_same(meaning("[ 1 ]", b"b"), 5).await && is_same(meaning("[2]", b"a"), 5).await);
         assert!(!is_same(meaning("[2]", b"b"), 5).await && !is_same(meaning("[1]", b"a"), 6).await);
     });
+}
+
+fn attempt(number: u64, is_retry: bool) -> RequestId {
+    let message = Tagged { tag: "m".to_owned(), version: 1, body: Bytes::new() };
+    let identity = Identity::Slot { slot: (1, 2), number, is_retry };
+    RequestId::of(
+        &Call { key: Key::new("a", "b").unwrap(), message, is_cast: false, identity },
+        &Signatures::default(),
+    )
+}
+
+#[test]
+fn a_receipt_answers_its_call_rejects_earlier_ones_and_admits_later_ones() {
+    let reply = Ok(Bytes::from_static(b"reply"));
+    let receipt =
+        || StoredReceipt { receipt: Receipt { call: 5, reply: reply.clone() }, origin: None, types: None };
+    assert_eq!(attempt(5, true).replay(receipt()), Some(reply.clone()));
+    assert!(matches!(attempt(4, false).replay(receipt()), Some(Err(Error::Unavailable { .. }))));
+    assert_eq!(attempt(6, false).replay(receipt()), None);
+}
+
+#[test]
+fn only_a_retry_needs_a_receipt_when_it_changes_nothing() {
+    assert_eq!([false, true].map(|is_retry| attempt(1, is_retry).needs_receipt), [false, true]);
 }
