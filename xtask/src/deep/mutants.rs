@@ -17,8 +17,8 @@ use crate::stopwatch::Stopwatch;
 /// The pattern alone is not enough, because cargo-mutants 27 does not apply it to deleted fields.
 const PARTS: [(&str, &str, &str, &str); 10] = [
     ("gate", "shards", "leader/gate.rs", "."),
-    ("receipts", "durable", "turns/receipts.rs", "."),
-    ("outbox", "durable", "messages/outbox.rs", "."),
+    ("receipts", "durable", "leader/receipts.rs", "."),
+    ("outbox", "durable", "{books,messages}/outbox.rs", "."),
     ("shards-quorum", "shards", "replica/{placement,recovery}.rs", "placement.rs|has_quorum"),
     ("read-quorum", "shards", "leader/voters.rs", "."),
     ("upkeep-quorum", "shards", "replica/{audit,upkeep}.rs", "agreed_by_quorum|has_room"),
