@@ -23,9 +23,8 @@
 //!   [`Registers`] are a kind that is built in.
 //! - For a node: [`Service`], [`Topology`], [`Status`], [`Backup`] and [`restore`]. An [`Archive`] is a continuous backup, from
 //!   which [`Store::read_past`] reads keys as they were.
-//! - Inside there are three layers, and each uses only those before it. `format` has the rows, the messages and the encoding of
-//!   values. `client` sends requests. `leader` serves one shard, with the features `turns`, `reminders`, `messages`, `registers`,
-//!   `collections`, `indexes`, `streams`, `changes` and `transactions`. The crate [`shards`] replicates the rows.
+//! - Inside there are seven floors, and each uses only those below it: the formats, the client, the program's code, a shard's leader,
+//!   its features, the turns, and the handles above. `docs/design.md` begins with them. The crate [`shards`] replicates the rows.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

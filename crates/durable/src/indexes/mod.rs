@@ -2,6 +2,7 @@
 //!
 //! A leader keeps every index that its shard has *registered* exact, or drops it before it writes a state of that kind.
 //! An earlier leader may have had another function, so a leader answers queries only after its [`check`].
+//! [`books::indexes`](crate::books::indexes) has what it knows of them.
 
 pub(crate) mod build;
 mod check;

@@ -1,4 +1,4 @@
-//! Messages that go straight into an inbox of their own shard, in the write of the turn that sends them.
+//! Sends the messages of a turn. A *direct* one goes straight into an inbox of its own shard, in the write of that turn.
 //!
 //! That saves a commit and the rows of the outbox. A message takes the outbox regardless unless both rules allow this:
 //!
@@ -15,26 +15,8 @@ use crate::format::rows::messages::parse_numbered;
 use crate::format::rows::transactions::TurnRecord;
 use crate::format::wire::Message;
 
-/// Stores a message for a key of this shard, and returns true. With false it must take the outbox.
-fn try_store(
-    leader: &Leader,
-    state: &mut State,
-    (from, Message { to, message }): (&Key, &Message),
-    (writes, releases): (&mut Vec<Write>, &mut Vec<Release>),
-) -> bool {
-    if state.outbox.may_have_own(leader.term.shard, from, to)
-        || state.mailboxes.is_full()
-        || !state.inboxes.has_known_room(&state.gate, to, leader.node.inbox_limit(to))
-    {
-        return false;
-    }
-    state.inboxes.enqueue(&state.gate, writes, to, message.clone());
-    releases.extend(wake(leader, state, to));
-    true
-}
-
 /// Like [`Outbox::send`](crate::books::outbox::Outbox::send), for the messages of a turn. Some of them may be direct.
-pub(crate) fn send_from(
+pub(super) fn send_from(
     leader: &Leader,
     state: &mut State,
     (from, record): (&Key, &TurnRecord),
@@ -67,4 +49,22 @@ pub(crate) fn wake(leader: &Leader, state: &mut State, key: &Key) -> Option<Rele
     let is_early = leader.node.kind(key.kind()).is_ok_and(|kind| !kind.options().early.is_empty());
     let is_woken = is_early && state.mailboxes.wake_if_active(key);
     (!is_woken).then(|| Release::Wake(key.clone(), 0))
+}
+
+/// Stores a message for a key of this shard, and returns true. With false it must take the outbox.
+fn try_store(
+    leader: &Leader,
+    state: &mut State,
+    (from, Message { to, message }): (&Key, &Message),
+    (writes, releases): (&mut Vec<Write>, &mut Vec<Release>),
+) -> bool {
+    if state.outbox.may_have_own(leader.term.shard, from, to)
+        || state.mailboxes.is_full()
+        || !state.inboxes.has_known_room(&state.gate, to, leader.node.inbox_limit(to))
+    {
+        return false;
+    }
+    state.inboxes.enqueue(&state.gate, writes, to, message.clone());
+    releases.extend(wake(leader, state, to));
+    true
 }

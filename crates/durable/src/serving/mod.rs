@@ -39,7 +39,7 @@ use crate::transactions::{home, locks};
 use crate::{consumers, indexes};
 
 /// Begins a term: it continues what earlier leaders have left, and starts the tasks of all features.
-pub(crate) fn start(node: Arc<Node>, term: Leadership) -> Result<Arc<Leader>, Broken> {
+fn start(node: Arc<Node>, term: Leadership) -> Result<Arc<Leader>, Broken> {
     let leader = Arc::new(Leader::load(node, term)?);
     if !leader.term.is_read_only {
         epochs::resume(&leader);
@@ -64,7 +64,7 @@ pub(crate) fn start(node: Arc<Node>, term: Leadership) -> Result<Arc<Leader>, Br
 }
 
 /// Runs what has waited for one entry.
-pub(crate) fn release(leader: &Arc<Leader>, releases: Vec<Release>) {
+fn release(leader: &Arc<Leader>, releases: Vec<Release>) {
     let mut decided = Vec::new();
     for release in releases {
         match release {

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! All keys are known beforehand and are locked in one order, so there is no deadlock, and no abort for a conflict. Keys in the home
-//! need no second and fifth step. `turns::part` runs a turn, `locks` keeps it, and `home` and `attempt` drive the five steps.
+//! need no second and fifth step. `turns::part` runs a turn, `books::locks` keeps it, `locks` prepares and finishes it, and `home` and `attempt` drive the five steps.
 
 mod attempt;
 pub(crate) mod home;

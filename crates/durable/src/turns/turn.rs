@@ -145,7 +145,7 @@ impl Active {
 
     async fn run_and_judge(&mut self, cause: Cause<'_>, call: Option<StagedCall>) -> (Verdict, Replies) {
         let mut changes = self.run_handler(cause.is_retry(), Duration::MAX).await;
-        let mut replies = Replies::to_earlier_calls(self.ready_answers().await);
+        let mut replies = Replies::new(self.ready_answers().await);
         let reply = match call {
             Some(call) => replies.add_own(call, &mut changes, &self.key).await,
             None => CallReply::None,
@@ -240,8 +240,8 @@ fn judge(changes: Result<Changes, Error>, reply: CallReply) -> Verdict {
 }
 
 impl Replies {
-    fn to_earlier_calls(answers: Vec<Answer>) -> Self {
-        Self { earlier: answers.len(), answers, deferred: None }
+    fn new(earlier: Vec<Answer>) -> Self {
+        Self { earlier: earlier.len(), answers: earlier, deferred: None }
     }
 
     /// Adds the reply to the turn's own call. The call also decides what the turn may change.
@@ -256,9 +256,8 @@ impl Replies {
         if is_named && changes.as_ref().is_ok_and(|changes| changes.ends_life) {
             waiter.request.origin = Origin::Deletion;
         }
-        let reply = if let Poll::Ready(reply) =
-            poll_fn(|context| Poll::Ready(Pin::new(&mut waiter.reply).poll(context))).await
-        {
+        let polled = poll_fn(|context| Poll::Ready(Pin::new(&mut waiter.reply).poll(context))).await;
+        let reply = if let Poll::Ready(reply) = polled {
             if is_named && changes.as_ref().is_ok_and(|changes| changes.keeps_key_unused) {
                 waiter.request.needs_receipt = false;
             }
