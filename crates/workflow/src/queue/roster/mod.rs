@@ -67,8 +67,8 @@ impl Roster {
         let is_excluded = worker.names().any(|name| self.excluded.contains(name));
         worker.is_excluded = is_excluded;
         let released = std::mem::take(&mut worker.released);
-        let strays = listed.difference(&released).filter(|ticket| !worker.tickets.contains_key(ticket));
-        worker.strays = strays.copied().take(SLOTS_MAX as usize).collect();
+        let unleased = listed.difference(&released).filter(|ticket| !worker.tickets.contains_key(ticket));
+        worker.unleased = unleased.copied().take(SLOTS_MAX as usize).collect();
         let is_doubted = |ticket: &u64| {
             self.recalled.contains(ticket) || !worker.tickets.contains_key(ticket) || movable == Some(*ticket)
         };
@@ -118,7 +118,7 @@ impl Roster {
             needs
                 .lost_tickets
                 .iter()
-                .any(|lost| worker.strays.contains(lost) || worker.tickets.contains_key(lost))
+                .any(|lost| worker.unleased.contains(lost) || worker.tickets.contains_key(lost))
         };
         let available =
             self.workers.iter().filter(|(_, worker)| worker.is_available() && !still_runs_it(worker));
@@ -181,7 +181,7 @@ impl Roster {
     /// Gives a ticket back to the worker that lists it, and returns the id of that.
     pub(super) fn reinstate(&mut self, ticket: u64, needs: Needs) -> u64 {
         let lists_it =
-            |worker: &Worker| worker.silent_ticks <= POLLS_WITHIN && worker.strays.contains(&ticket);
+            |worker: &Worker| worker.silent_ticks <= POLLS_WITHIN && worker.unleased.contains(&ticket);
         let id = self.workers.iter().find(|(_, worker)| lists_it(worker)).map_or(ticket, |(id, _)| *id);
         self.hold(id, ticket, needs);
         id
@@ -190,7 +190,7 @@ impl Roster {
     /// Also for a ticket that an earlier leader has assigned.
     pub(super) fn hold(&mut self, id: u64, ticket: u64, needs: Needs) {
         let worker = self.workers.entry(id).or_default();
-        worker.strays.remove(&ticket);
+        worker.unleased.remove(&ticket);
         worker.tickets.insert(ticket, needs);
         self.holders.insert(ticket, id);
     }
@@ -209,7 +209,7 @@ impl Roster {
     /// The queue no longer counts this ticket, but its code may still run.
     pub(super) fn disown(&mut self, ticket: u64) {
         if let Some(worker) = self.take(ticket) {
-            worker.strays.insert(ticket);
+            worker.unleased.insert(ticket);
         }
     }
 
@@ -232,13 +232,13 @@ impl Roster {
             Evidence::Succeeded(failed_on) => {
                 holder.health.add_success();
                 for id in self.resolve(failed_on) {
-                    self.refute(id);
+                    self.note_success_elsewhere(id);
                 }
             }
         }
     }
 
-    fn refute(&mut self, id: u64) {
+    fn note_success_elsewhere(&mut self, id: u64) {
         let worker = self.workers.entry(id).or_default();
         let was_suspect = worker.health.is_suspect();
         worker.health.add_success_of_another();

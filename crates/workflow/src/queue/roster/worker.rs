@@ -17,7 +17,7 @@ pub(super) struct Worker {
     pub(super) silent_ticks: u32,
     pub(super) tickets: BTreeMap<u64, Needs>,
     /// It has these too, although the queue has taken them away. Each takes a slot.
-    pub(super) strays: BTreeSet<u64>,
+    pub(super) unleased: BTreeSet<u64>,
     /// Since its last poll. The next may be on its way, and still list them.
     pub(super) released: BTreeSet<u64>,
     /// The number of its last grant, so that idle workers take turns.
@@ -33,7 +33,7 @@ pub(super) struct Health {
     failed: u64,
     failed_in_a_row: u64,
     /// How many tasks that it had failed were completed by others since its last success.
-    refuted: u64,
+    succeeded_elsewhere: u64,
 }
 
 impl Health {
@@ -47,7 +47,7 @@ impl Health {
     }
 
     pub(super) fn add_success_of_another(&mut self) {
-        self.refuted = self.failed_in_a_row.min(self.refuted + 1);
+        self.succeeded_elsewhere = self.failed_in_a_row.min(self.succeeded_elsewhere + 1);
     }
 
     pub(super) fn keeps_failing(&self) -> bool {
@@ -55,7 +55,7 @@ impl Health {
     }
 
     pub(super) fn is_suspect(&self) -> bool {
-        self.refuted >= SUSPECT_AFTER
+        self.succeeded_elsewhere >= SUSPECT_AFTER
     }
 }
 
@@ -78,7 +78,7 @@ impl Worker {
     }
 
     pub(super) fn used_slots(&self) -> usize {
-        self.tickets.len() + self.strays.len()
+        self.tickets.len() + self.unleased.len()
     }
 
     pub(super) fn is_gone(&self) -> bool {
