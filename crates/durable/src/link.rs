@@ -16,7 +16,6 @@ use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Expiring, Page, turns};
 use crate::format::value_type::ValueType;
 use crate::leader::Leader;
-use crate::leader::rows::cached_page;
 
 /// What the effects and the collections of one loaded server share.
 ///
@@ -102,7 +101,7 @@ impl Link {
         let page = match header {
             Header::Map { len: 0, .. } => Ok(Page::default()),
             Header::Map { len: ..=CACHED_ENTRIES_MAX, .. } if !span.is_reverse && !span.is_empty() => {
-                self.leader.upgrade()?.read(|cached| cached_page(cached, &span, limit, keys)).await
+                self.leader.upgrade()?.cached_page(&span, limit, keys).await
             }
             Header::Map { .. } | Header::Log { .. } => {
                 let reading = self.leader.upgrade()?.state().gate.read(span, limit);

@@ -86,7 +86,7 @@ fn check_durable(file: &File, (path, text): (&str, &str), breaches: &mut Vec<Bre
     for (number, line) in (1..).zip(text.lines()) {
         let code = line.split("//").next().unwrap_or_default();
         let extends_leader = code == "impl Leader {" || (code == "impl State {" && !has_own_state);
-        if module == "books" && code.contains(".await") {
+        if module == "books" && code.split(".await").skip(1).any(|rest| first_name(rest).is_empty()) {
             breaches.push(file.breach(number, "a book does not wait: move this into its feature's task"));
         } else if module != "leader" && extends_leader {
             breaches
@@ -181,6 +181,7 @@ mod tests {
             ("effects.rs", "use crate::leader::Leader;", 1),
             ("books/locks.rs", "#[cfg(test)]\nmod tests {\n    use crate::serving::testing;\n}", 0),
             ("books/locks.rs", "async fn wait() { free().await }", 1),
+            ("books/locks.rs", "fn is_read() -> bool { flush.awaits(key) }", 0),
             ("serving/mod.rs", "impl Leader {\n}", 1),
             ("leader/rows.rs", "impl Leader {\n}", 0),
             ("kind.rs", "#[doc(hidden)]\npub fn shortcut() {}", 1),

@@ -56,24 +56,28 @@ impl Leader {
         }
     }
 
+    /// The first rows of a span in which only `keys` can exist, through the cache. For a small map that saves most changes of thread, and
+    /// takes no further memory.
+    pub(crate) fn cached_page(
+        &self,
+        span: &Span,
+        limit: usize,
+        keys: usize,
+    ) -> impl Future<Output = Result<Page, Broken>> {
+        self.read(move |cached| {
+            if keys > 1 {
+                return cached.scan(&span.from, &span.until, limit);
+            }
+            let row =
+                cached.bytes(&span.from)?.map(|value| (span.from.clone(), Bytes::copy_from_slice(&value)));
+            Ok(Page { rows: Vec::from_iter(row), next: None })
+        })
+    }
+
     /// Saves the reads of many rows from going to the disk one by one.
     pub(crate) fn prefetch(&self, rows: Vec<Bytes>) -> impl Future<Output = Result<(), Broken>> + use<> {
         self.state().gate.prefetch(rows)
     }
-}
-
-/// A small map is read through its leader's cache, which saves most changes of thread and takes no further memory.
-pub(crate) fn cached_page(
-    cached: &Cached<'_>,
-    span: &Span,
-    limit: usize,
-    keys: usize,
-) -> Result<Page, Unread> {
-    if keys > 1 {
-        return cached.scan(&span.from, &span.until, limit);
-    }
-    let row = cached.bytes(&span.from)?.map(|value| (span.from.clone(), Bytes::copy_from_slice(&value)));
-    Ok(Page { rows: Vec::from_iter(row), next: None })
 }
 
 const PAGE_ROWS_MAX: usize = 1_024;

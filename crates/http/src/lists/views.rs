@@ -2,7 +2,6 @@
 
 use durable::Caller;
 use durable::names::SortKey;
-use durable::seams::tools::ToolsQuery;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
