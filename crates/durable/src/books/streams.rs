@@ -36,7 +36,6 @@ impl Streams {
         for (row, value) in rows::all(gate, Row::StreamHead.prefix())? {
             let name = term.health.parsed(parse_head(&row))?;
             let head = term.health.parsed(Head::read(&value))?;
-
             streams.set(name.to_owned(), head);
         }
         Ok(streams)

@@ -52,7 +52,6 @@ pub(crate) type TypedHeaders = Vec<(Header, &'static str)>;
 /// What a server begins with, besides its state.
 pub(crate) struct Start<'a> {
     system: &'a System,
-
     link: &'a Arc<Link>,
 }
 
@@ -214,7 +213,6 @@ impl dyn AnyKind + '_ {
     pub(crate) fn load(
         &self,
         system: &System,
-
         link: &Arc<Link>,
         stored: Option<&Tagged>,
     ) -> Result<Loaded, Error> {
