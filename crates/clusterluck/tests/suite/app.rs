@@ -9,6 +9,7 @@ use std::sync::Arc;
 use clusterluck::app::prelude::*;
 use clusterluck::client;
 use clusterluck::sim::{self, SECOND, Simulation};
+use durable::seams::hosting::HostingService;
 
 const TILLS: Server<Till> = Server::named("tills");
 const BY_CENTS: Index<Till, u64> = TILLS.index("by_cents", |till| vec![till.cents]);

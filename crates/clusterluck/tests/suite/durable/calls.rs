@@ -3,6 +3,7 @@
 //! These need a whole node. The crate `durable` has the other tests.
 
 use clusterluck::Builder;
+use clusterluck::durable::seams::hosting::HostingService;
 use clusterluck::durable::{Error, Kind, SpawnError};
 use clusterluck::genserver::{Cx, GenServer, HandleCall, Outcome, ReplyTo, Routes, Wire};
 use clusterluck::sim::SECOND;
