@@ -23,36 +23,40 @@
 //!   [`Registers`] are a kind that is built in.
 //! - For a node: [`Service`], [`Topology`], [`Status`], [`Backup`] and [`restore`]. An [`Archive`] is a continuous backup, from
 //!   which [`Store::read_past`] reads keys as they were.
-//! - Inside there are three layers, and each uses only those before it. `format` has the rows, the messages and the encoding of
-//!   values. `client` sends requests. `leader` serves one shard, with the features `turns`, `reminders`, `messages`, `registers`,
-//!   `collections`, `indexes`, `streams`, `changes` and `transactions`. The crate [`shards`] replicates the rows.
+//! - Inside there are seven floors, and each uses only those below it: the formats, the client, the program's code, a shard's leader,
+//!   its features, the turns, and the handles above. `docs/design.md` begins with them. The crate [`shards`] replicates the rows.
+
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // The fuzz targets share `decoders`, and know this crate by its name.
 #[cfg(test)]
 extern crate self as durable;
 
+mod activity;
+mod books;
+mod budget;
 mod build_id;
 mod catalog;
 mod changes;
 mod client;
 mod collections;
+mod consumers;
 #[cfg(test)]
 mod corpus;
 #[cfg(test)]
 #[path = "../tests/decoders/mod.rs"]
 mod decoders;
 mod effects;
+mod elements;
 mod error;
-#[doc(hidden)]
-pub mod export;
+mod feed;
 mod first_state;
 mod format;
-#[doc(hidden)]
-pub mod import;
+mod import;
 mod indexes;
 mod kind;
 mod leader;
+mod link;
 mod log_limit;
 mod member;
 mod messages;
@@ -63,28 +67,26 @@ mod registers;
 mod reminders;
 mod restore;
 mod schedule;
+#[doc(hidden)]
+pub mod seams;
 mod server;
 mod service;
+mod serving;
 mod state;
 mod status;
 mod store;
+mod stream;
 mod streams;
 mod sync;
-#[doc(hidden)]
-pub mod times;
 mod transactions;
 mod turns;
 mod version;
 
-#[doc(hidden)]
-pub use build_id::build_of_program;
 pub use catalog::{Catalog, ConsumerInfo, IndexInfo, KindInfo, StreamInfo};
-pub use changes::declaration::{Changes, Feed};
+
 pub use client::address::{Durable, DurableAddr};
 pub use client::backup::Backup;
 pub use client::call::DurableCall;
-#[doc(hidden)]
-pub use client::call::PreparedCall;
 pub use client::caller::Caller;
 pub use client::calls::Calls;
 pub use client::change_reader::ChangeReader;
@@ -96,28 +98,20 @@ pub use client::into_stream::Items;
 pub use client::query::Query;
 pub use client::registers::{Entries, Read, Registers, Write};
 pub use client::scan::Keys;
-#[doc(hidden)]
-pub use client::tool_query::{JsonBounds, ToolQuery};
 pub use client::transaction::{Refused, Transaction};
 pub use client::watch::{Change, Watch};
-#[doc(hidden)]
-pub use client::work::Work;
-#[doc(hidden)]
-pub use collections::is_named_form;
 pub use collections::{Log, Map, Rows};
 pub use effects::{Committed, DurableCx};
 pub use error::{Error, SpawnError};
+pub use feed::Feed;
 pub use format::backup::Contents;
-#[doc(hidden)]
-pub use format::wire::Answered;
 pub use genserver;
-#[doc(hidden)]
-pub use indexes::function::IndexValues;
-pub use kind::Kind;
+pub use kind::{Kind, Retry};
 pub use member::Member;
+pub use names::Changes;
 pub use netkernel;
 pub use past::{Chosen, Difference, Past, PastError, PastKey};
-pub use reminders::Retry;
+
 pub use restore::{RestoreError, restore};
 pub use schedule::{Schedule, ScheduleError};
 pub use service::{Parts, Service};
@@ -130,21 +124,10 @@ pub use shards::{
 };
 pub use status::{Collection, Counts, DueItem, Failing, Inspected, Pending, Problem, Status, StoredState};
 pub use store::Store;
-pub use streams::{Batch, Stream, WhenFull};
-#[doc(hidden)]
-pub use values::keys::sorting::stored_key;
+pub use stream::{Batch, Stream, WhenFull};
 pub use values::keys::sorting::{AsStored, ByNumber, ByTime, Descending};
-#[doc(hidden)]
-pub use values::stored::forms::{replace as replace_value, write as write_value};
 pub use values::stored::{Value, ValueError};
 pub use version::Version;
-
-/// For the workflow engine, and for servers in other languages.
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::client::barrier::{InTurn, with_requests, without_requests};
-    pub use crate::turns::tombstones::{leave_tombstone, read_tombstone};
-}
 
 /// `#[server]`, `#[derive(Wire)]` and `#[derive(SortKey)]`, for a program that depends on this crate and not on `clusterluck`.
 ///

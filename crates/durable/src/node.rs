@@ -11,18 +11,19 @@ use netkernel::Net;
 use netkernel::host::{Tasks, watch};
 use tokio::sync::{Mutex, mpsc};
 
+use crate::build_id::build_of_program;
 use crate::client::Client;
 use crate::effects::Publication;
 use crate::error::{Error, SpawnError};
 use crate::format::encoding;
-use crate::format::registers::{KIND_PREFIX, Register};
+use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::changes::Subject;
 use crate::format::rows::collections::Header;
 use crate::format::value_type::ValueType;
-use crate::kind::{AnyKind, Kind};
+use crate::kind::{AnyKind, INBOX};
 use crate::log_limit::LogLimit;
 use crate::status::{Collection, Counts, StoredState};
-use crate::streams::Declared;
+use crate::stream::Declared;
 use crate::sync::locked;
 
 pub(crate) struct Node {
@@ -36,7 +37,7 @@ pub(crate) struct Node {
     /// Held while an item runs that is suspected of ending the process.
     pub(crate) suspects: Mutex<()>,
     kinds: watch::Sender<Kinds>,
-    /// By the prefix of the kinds that they [stand in](crate::Store::stand_in) for.
+    /// By the prefix of the kinds that they [stand in](crate::seams::hosting::HostingService::stand_in) for.
     stand_ins: std::sync::Mutex<BTreeMap<&'static str, Arc<dyn AnyKind>>>,
     streams: watch::Sender<Streams>,
     registers: Arc<dyn AnyKind>,
@@ -51,7 +52,7 @@ type Kinds = BTreeMap<String, Arc<dyn AnyKind>>;
 type Streams = BTreeMap<String, Arc<Declared>>;
 
 impl Node {
-    pub(crate) fn new(client: Arc<Client>, groups: Groups) -> Self {
+    pub(crate) fn new(client: Arc<Client>, groups: Groups, registers: Arc<dyn AnyKind>) -> Self {
         Self {
             system: client.system.clone(),
             tasks: client.system.tasks("the durable store"),
@@ -64,7 +65,7 @@ impl Node {
             kinds: watch::Sender::new(Kinds::new()),
             stand_ins: std::sync::Mutex::default(),
             streams: watch::Sender::new(Streams::new()),
-            registers: Arc::new(Kind::new(|_| Register::default())),
+            registers,
             register_types: std::sync::Mutex::default(),
             groups,
             publications: OnceLock::new(),
@@ -77,7 +78,7 @@ impl Node {
         }
         SpawnError::check_names(how.indexes())?;
         // The program's file is read now, and not while the node serves a report or a turn.
-        drop(crate::build_of_program());
+        drop(build_of_program());
         for index in how.indexes() {
             if let Some(fingerprint) = how.fingerprint(index) {
                 locked(&self.client.indexes)
@@ -117,6 +118,11 @@ impl Node {
         self.kind(kind).or_else(|unknown| self.stand_in(kind).ok_or(unknown))
     }
 
+    /// How many stored messages may wait for a key.
+    pub(crate) fn inbox_limit(&self, key: &Key) -> usize {
+        self.kind(key.kind()).map_or(INBOX, |kind| kind.options().inbox)
+    }
+
     /// A stored state and its collections, for an operator.
     pub(crate) fn show(&self, key: &Key, stored: &Tagged) -> (StoredState, Vec<Collection>) {
         let tree = encoding::tree_of(stored);
@@ -136,7 +142,7 @@ impl Node {
 
     pub(crate) fn add_registers(&self, name: &'static str, of: ValueType) {
         // The program's file is read now, and not in a turn.
-        drop(crate::build_of_program());
+        drop(build_of_program());
         locked(&self.register_types).insert(name, of);
     }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use genserver::{GenServer, MessageInfo, System, Wire};
+use genserver::{MessageInfo, System};
 use groups::Groups;
 use keyed::Owners;
 use netkernel::Dispatch;
@@ -14,10 +14,9 @@ use shards::{Host, OpenError, Settings, Topology};
 use crate::changes::epochs;
 use crate::client::Client;
 use crate::client::caller::Caller;
-use crate::error::SpawnError;
-use crate::kind::Kind;
-use crate::leader::Leaders;
 use crate::node::Node;
+use crate::registers;
+use crate::serving::Leaders;
 use crate::status::Status;
 use crate::store::Store;
 
@@ -66,7 +65,7 @@ impl Service {
         let net = Arc::clone(client.system.net().expect("the client has checked it"));
         let host = Arc::new(Host::new(net, Arc::clone(&client.router), topology, data_dir.as_deref()));
         client.host.get_or_init(|| Arc::downgrade(&host));
-        let node = Arc::new(Node::new(client, groups));
+        let node = Arc::new(Node::new(client, groups, registers::kind()));
         let weak = Arc::downgrade(&node);
         let resources = move |kind: &str| Some(weak.upgrade()?.kind(kind).ok()?.options().resources.clone());
         node.client.resources.get_or_init(|| Box::new(resources));
@@ -100,26 +99,6 @@ impl Service {
             node.tasks.spawn(epochs::adopt_copy(self.caller(), Host::clone(host)));
         }
         Ok(Store::new(Arc::clone(node), Arc::clone(leaders), Host::clone(host)))
-    }
-
-    /// Lets this node run a kind whose turns commit also if they return `Err`. It is for the workflow engine and for Python, which
-    /// decide that themselves.
-    #[doc(hidden)]
-    pub fn declare<S: GenServer + Wire>(&self, kind: &str, how: Kind<S>) -> Result<(), SpawnError> {
-        self.0.node.add_kind(kind, Arc::new(how))
-    }
-
-    /// As [`EventStream::declare`](crate::names::EventStream::declare), for a name that is known only at run time.
-    #[doc(hidden)]
-    pub fn declare_stream<E>(&self, name: &str, stream: crate::Stream<E>) -> Result<(), SpawnError> {
-        self.0.node.add_stream(name, stream.declared)
-    }
-
-    /// Lets `how` handle the reminders and stored messages of the kinds with this prefix that this node does not run. Calls to them
-    /// still fail. Its server leaves memory after each turn.
-    #[doc(hidden)]
-    pub fn stand_in<S: GenServer + Wire>(&self, prefix: &'static str, how: Kind<S>) {
-        self.0.node.add_stand_in(prefix, Arc::new(how));
     }
 
     /// The store, if a program has opened it on this node.

@@ -8,20 +8,23 @@ use netkernel::host::{self, Limit};
 use shards::rows::Span;
 use shards::{Broken, Unread, encode};
 
-use super::staging::ENTRY_BYTES;
-use super::{header_in, rows_of};
+use super::rows_of;
+use crate::books::Cached;
 use crate::format::rows::changes::{Backfill, StoredChange, Subject, backfills, parse_backfill};
+use crate::format::rows::collections::header_in;
 use crate::format::rows::turns::state as state_row;
 use crate::format::rows::{self, Row};
-use crate::leader::{Cached, Leader};
-use crate::streams::leader::store;
+use crate::leader::Leader;
+use crate::leader::staging::ENTRY_BYTES;
+use crate::streams::store;
 
 /// It waits for a commit after as many bytes as a turn adds, so that turns wait behind no more.
 pub(crate) async fn run(leader: Arc<Leader>) -> Result<(), Broken> {
     let prefix = Row::Backfill.prefix();
     let (mut from, mut uncommitted_bytes) = (Bytes::from_static(prefix), 0);
+    let signals = leader.state().streams.signals();
     loop {
-        let added = leader.has_backfill.notified();
+        let added = signals.has_backfill.notified();
         match leader.first(from.clone(), &rows::end_of(prefix)).await? {
             Some((row, _)) => {
                 uncommitted_bytes += add_page(&leader, &row).await?;

@@ -9,6 +9,7 @@ use shards::rows::Span;
 
 use super::epochs::version_after_loss;
 use super::{backfill, check_floor, not_begun, scan};
+use crate::books::Cached;
 use crate::error::Error;
 use crate::format::rows::changes::{ScanPosition, Subject};
 use crate::format::rows::streams::{Head, event};
@@ -16,8 +17,8 @@ use crate::format::rows::terms::TermId;
 use crate::format::wire::{FeedPage, FeedRead, Position, Reply};
 use crate::leader::reads::{self, Found};
 use crate::leader::terms::Witnessed;
-use crate::leader::{Cached, Leader, State};
-use crate::streams::leader::{BATCH_EVENTS, store};
+use crate::leader::{Leader, State};
+use crate::streams::{BATCH_EVENTS, store};
 
 pub(crate) async fn answer(
     leader: Arc<Leader>,
@@ -82,7 +83,8 @@ async fn events(
         })))
     };
     let none = Reply::done(&FeedPage::Events { events: Vec::new(), backlog: 0, is_last: false });
-    reads::await_rows(leader, &leader.stream_changed, find, none, responder).await
+    let signals = leader.state().streams.signals();
+    reads::await_rows(leader, &signals.changed, find, none, responder).await
 }
 
 fn restart(head: &Head, (epoch, floor): (u64, u64), term: Option<TermId>) -> Reply {

@@ -16,6 +16,7 @@ use values::stored::Place;
 use super::elements;
 use super::handle::Handle;
 use super::range::Rows;
+use crate::error::Error;
 use crate::format::encoding::ordered;
 use crate::format::encoding::trust::Trust;
 use crate::format::rows::collections::Header;
@@ -116,13 +117,7 @@ impl<K: MapKey + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> 
         self.store(key, value, Trust::None).await
     }
 
-    /// Like `insert`, for a [trusted type](crate::Kind::trusted_types).
-    #[doc(hidden)]
-    pub async fn insert_trusted(&mut self, key: K, value: V) -> bool {
-        self.store(key, value, Trust::Tested).await
-    }
-
-    async fn store(&mut self, key: K, value: V, trust: Trust) -> bool {
+    pub(crate) async fn store(&mut self, key: K, value: V, trust: Trust) -> bool {
         let encoded = keys::encode(&key).and_then(|key| Ok((key, elements::encode(&value, trust)?)));
         let Ok((key, mut encoded)) = encoded.inspect_err(|reason| self.handle.reject(reason)) else {
             return false;
@@ -135,7 +130,7 @@ impl<K: MapKey + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> 
                 let place = if was_read { Place::Value } else { Place::Nested };
                 match elements::replace(place, old, &value) {
                     Ok(full) => encoded = full,
-                    Err(reason) => return self.handle.fail(crate::Error::rolled_back(reason)).await,
+                    Err(reason) => return self.handle.fail(Error::rolled_back(reason)).await,
                 }
             }
         }
@@ -224,7 +219,7 @@ impl<K: MapKey + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> 
     async fn or_fail<T>(&self, result: Result<T, String>) -> T {
         match result {
             Ok(value) => value,
-            Err(reason) => self.handle.fail(crate::Error::rolled_back(reason)).await,
+            Err(reason) => self.handle.fail(Error::rolled_back(reason)).await,
         }
     }
 }

@@ -69,11 +69,11 @@ impl Backlogs {
     }
 
     /// For how long the oldest has been behind.
-    pub(super) fn longest(&self) -> Duration {
+    pub(crate) fn longest(&self) -> Duration {
         self.0.first().map_or(Duration::ZERO, |oldest| oldest.since.elapsed())
     }
 
-    pub(super) fn problems(&self, shard: u16) -> impl Iterator<Item = Problem> {
+    pub(crate) fn problems(&self, shard: u16) -> impl Iterator<Item = Problem> {
         let long = self.0.iter().filter(|backlog| backlog.since.elapsed() >= REPORTED_AFTER);
         long.map(move |Backlog { chore, since, .. }| Problem::CleanUpBehind {
             shard,
@@ -119,6 +119,28 @@ pub(crate) fn end_step<'a>(
 
 fn weight(row: &[u8], value: &[u8]) -> usize {
     ROW_BYTES + row.len() + value.len()
+}
+
+/// The first row that was added to the index since the scan last looked.
+///
+/// The scan does not read again what it has passed. But a turn computes its row before it commits, so the row may land behind the scan.
+#[derive(Default)]
+pub(crate) struct EarliestAdded(Option<Bytes>);
+
+impl EarliestAdded {
+    pub(super) fn note(&mut self, writes: &[Write]) {
+        for (row, _) in
+            writes.iter().filter(|(row, value)| Row::of(row) == Some(Row::Expiry) && value.is_some())
+        {
+            if self.0.as_ref().is_none_or(|earliest| row < earliest) {
+                self.0 = Some(row.clone());
+            }
+        }
+    }
+
+    pub(crate) fn take(&mut self) -> Option<Bytes> {
+        self.0.take()
+    }
 }
 
 /// Two full steps, so that writers and a chore work at the same time.

@@ -14,13 +14,13 @@ use netkernel::trace::Trace;
 use tokio::time::Instant;
 
 use super::{LEADER_CHANGED, Leader};
+use crate::activity::Activity;
 use crate::error::Error;
 use crate::format::rows::turns::SlotCall;
 use crate::format::signed;
 use crate::format::wire::{self, Call, Delete, Discard, Identity, Ran, Reply};
 use crate::status::{Problem, REPORTED_MAX};
 use crate::turns::key;
-use crate::turns::running::Activity;
 
 pub(crate) struct Mailboxes {
     active: HashMap<Key, Mailbox>,
@@ -93,7 +93,7 @@ pub(crate) fn admit(leader: &Arc<Leader>, job: Job) {
     match job.call.identity {
         Identity::Part { is_retry: true, .. } => return Reply::done(&Ran::Unknown).send(job.responder),
         // Nobody would ever decide it, unless a split has just made that shard.
-        Identity::Part { attempt, .. } if !leader.shards().contains(attempt.home) => {
+        Identity::Part { attempt, .. } if !leader.view().shards().contains(attempt.home) => {
             let cause = Error::invalid("the transaction's home is no shard");
             return Reply::Retry { leader: None, cause }.send(job.responder);
         }
@@ -128,7 +128,7 @@ pub(crate) fn admit(leader: &Arc<Leader>, job: Job) {
 }
 
 /// Their callers may not have noticed their own deadline yet.
-pub(super) fn reject_abandoned(jobs: Vec<Job>) {
+pub(crate) fn reject_abandoned(jobs: Vec<Job>) {
     for job in jobs {
         Reply::Failed(Error::timed_out_waiting()).send(job.responder);
     }
@@ -246,7 +246,7 @@ impl Mailboxes {
     }
 
     /// Takes all calls whose callers have given up.
-    pub(super) fn take_abandoned(&mut self) -> Vec<Job> {
+    pub(crate) fn take_abandoned(&mut self) -> Vec<Job> {
         let mut abandoned = Vec::new();
         for mailbox in host::values(&mut self.active) {
             for job in std::mem::take(&mut mailbox.calls) {
@@ -273,7 +273,7 @@ impl Mailboxes {
     }
 
     /// Some of the keys whose turn takes long.
-    pub(super) fn stuck(&self) -> impl Iterator<Item = Problem> {
+    pub(crate) fn stuck(&self) -> impl Iterator<Item = Problem> {
         let stuck =
             self.active.iter().filter_map(|(key, mailbox)| Some((key, mailbox.activity.stuck_for()?)));
         let stuck = stuck.collect::<BTreeMap<_, _>>().into_iter().take(REPORTED_MAX);

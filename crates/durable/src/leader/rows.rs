@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
+use shards::rows::Span;
 use shards::{Broken, Loader, Locked, Unread};
 
-use super::{Leader, Release, State};
-
-pub(crate) type Cached<'a> = shards::Cached<'a, Release>;
+use super::{Leader, State};
+use crate::books::Cached;
+use crate::format::rows::Page;
 
 impl Leader {
     /// Takes the lock, and reads rows under it. The result is current until the guard is dropped.
@@ -55,6 +56,24 @@ impl Leader {
         }
     }
 
+    /// The first rows of a span in which only `keys` can exist, through the cache. For a small map that saves most changes of thread, and
+    /// takes no further memory.
+    pub(crate) fn cached_page(
+        &self,
+        span: &Span,
+        limit: usize,
+        keys: usize,
+    ) -> impl Future<Output = Result<Page, Broken>> {
+        self.read(move |cached| {
+            if keys > 1 {
+                return cached.scan(&span.from, &span.until, limit);
+            }
+            let row =
+                cached.bytes(&span.from)?.map(|value| (span.from.clone(), Bytes::copy_from_slice(&value)));
+            Ok(Page { rows: Vec::from_iter(row), next: None })
+        })
+    }
+
     /// Saves the reads of many rows from going to the disk one by one.
     pub(crate) fn prefetch(&self, rows: Vec<Bytes>) -> impl Future<Output = Result<(), Broken>> + use<> {
         self.state().gate.prefetch(rows)
@@ -65,7 +84,7 @@ const PAGE_ROWS_MAX: usize = 1_024;
 
 #[cfg(test)]
 mod tests {
-    use crate::leader::testing::with_leader;
+    use crate::serving::testing::with_leader;
 
     #[test]
     #[should_panic = "no row is read from disk under a shard's lock"]

@@ -12,7 +12,6 @@
 //! Only the leader that has stored a call runs it. So the waiting calls are known from memory, and cost no row. And no call runs
 //! after an outage or a restore, ahead of its withdrawal. A sender that still wants the call sends it again.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,30 +21,13 @@ use netkernel::host::{self, Limit};
 use shards::rows::Span;
 use shards::{Broken, Rule};
 
-use super::outbox;
+use crate::books::Release;
+use crate::books::items::Item;
 use crate::error::Error;
-use crate::format::rows::reminders::{Scheduled, due, parse_scheduled, reschedule, scheduled};
+use crate::format::rows::reminders::{Scheduled, due, parse_scheduled, reschedule};
 use crate::format::rows::{self, Write};
 use crate::format::wire::{Answered, Ask, Message, Withdraw, tagged, untagged};
-use crate::leader::{Leader, Release, State};
-use crate::reminders::items::Item;
-
-/// The calls that this leader has stored, and that have not begun.
-#[derive(Default)]
-pub(crate) struct WaitingCalls {
-    /// The row of each, by its sender and its ticket.
-    rows: BTreeMap<(Key, u64), Bytes>,
-    /// The key and the size of each, by its row.
-    calls: BTreeMap<Bytes, (Key, usize)>,
-}
-
-impl WaitingCalls {
-    /// The row of the oldest call to a key.
-    pub(crate) fn first(&self, key: &Key) -> Option<&Bytes> {
-        let (row, (callee, _)) = self.calls.range(scheduled(key)..).next()?;
-        (callee == key).then_some(row)
-    }
-}
+use crate::leader::{Leader, State};
 
 /// Changes of inboxes, and the answers that commit with them. Make and submit them under one lock.
 #[derive(Default)]
@@ -64,19 +46,16 @@ impl InboxChanges {
             state.inboxes.enqueue(&state.gate, &mut self.writes, &to, message);
             return;
         };
-        if state.waiting_calls.calls.len() >= WAITING_MAX {
+        if state.waiting_calls.is_full() {
             return self.reject(from, ticket, Error::Overloaded);
         }
         let bytes = message.body.len();
         let row = state.inboxes.enqueue(&state.gate, &mut self.writes, &to, message);
-        state.waiting_calls.rows.insert((from, ticket), row.clone());
-        state.waiting_calls.calls.insert(row, (to, bytes));
+        state.waiting_calls.add((from, ticket), row, to, bytes);
     }
 
     fn withdraw(&mut self, state: &mut State, Withdraw { from, ticket, replaces_call }: Withdraw) {
-        let WaitingCalls { rows, calls } = &mut state.waiting_calls;
-        let waiting = rows.remove(&(from.clone(), ticket)).and_then(|row| calls.remove_entry(&row));
-        match waiting {
+        match state.waiting_calls.withdraw(&from, ticket) {
             Some((row, (key, bytes))) => self.remove(state, &key, row, bytes),
             None if replaces_call => {}
             None => return host::reached("a withdrawal comes too late"),
@@ -96,8 +75,8 @@ impl InboxChanges {
     }
 
     pub(super) fn submit(mut self, leader: &Leader, state: &mut State, mut releases: Vec<Release>) {
-        let outgoing = outbox::number(leader, state, &self.answers);
-        let (writes, forwards) = outbox::send(state, outgoing);
+        let outgoing = state.outbox.number(leader.view(), &state.gate, &self.answers);
+        let (writes, forwards) = state.outbox.send(&mut state.gate, outgoing);
         self.writes.extend(writes);
         releases.extend(forwards);
         leader.submit(state, self.writes, releases);
@@ -108,16 +87,14 @@ impl InboxChanges {
 pub(crate) fn begin(leader: &Leader, item: &Item, ask: &Ask) -> bool {
     let waiting = &mut leader.state().waiting_calls;
     if !leader.term.keeps(Rule::WithdrawOnlyWaiting) {
-        return waiting.calls.contains_key(&item.row);
+        return waiting.contains(&item.row);
     }
-    waiting.rows.remove(&(ask.from.clone(), ask.ticket));
-    waiting.calls.remove(&item.row).is_some()
+    waiting.begin(ask, &item.row)
 }
 
 /// Whether the next item of a key is a call or withdrawal that must get no turn.
 pub(crate) fn is_stale(leader: &Leader, item: &Item) -> bool {
-    is_call_or_withdrawal(&item.scheduled.message)
-        && !leader.state().waiting_calls.calls.contains_key(&item.row)
+    is_call_or_withdrawal(&item.scheduled.message) && !leader.state().waiting_calls.contains(&item.row)
 }
 
 /// A withdrawal is in an inbox only after a restore, which puts the messages of the outboxes there.
@@ -173,6 +150,4 @@ pub(super) fn withdraw_undelivered(message: &mut Tagged) {
     }
 }
 
-/// They take about 64 MiB of a leader's memory.
-const WAITING_MAX: usize = 200_000;
 const PAGE_ROWS: Limit = Limit::new("rows of a page of inherited messages", 256, 1);

@@ -34,6 +34,8 @@
 //!
 //! A name has 1 to 64 bytes without `/`, and does not begin with `$`. In a constant, any other name is a compile error.
 
+mod changes;
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -42,18 +44,24 @@ use genserver::{Cx, GenServer, Routes, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use crate::changes::declaration::Changes;
+pub use self::changes::Changes;
 use crate::client::Client;
-pub use crate::client::query::ParsedPrefix;
-use crate::effects::emit_checked;
-pub use crate::format::sort_key::{ElementText, HasOrder, MapKey, Ordered, SortKey, Unordered};
+use crate::client::address::Durable;
+use crate::client::caller::Caller;
+use crate::client::events::Events;
+use crate::client::follow::Follower;
+use crate::client::query::Query;
+use crate::client::registers::Registers;
+use crate::collections::{Log, Map};
+use crate::effects::{DurableCx, emit_checked};
+use crate::error::SpawnError;
 use crate::format::value_type::ValueType;
-use crate::indexes::function::Function;
-use crate::kind::AnyKind;
-use crate::{
-    Caller, Durable, DurableCx, Events, Follower, Kind, Log, Map, Query, Registers, Service, SpawnError,
-    Stream,
-};
+use crate::kind::index::Function;
+use crate::kind::{AnyKind, Kind};
+use crate::service::Service;
+use crate::stream::Stream;
+
+pub use crate::format::sort_key::{ElementText, HasOrder, MapKey, Ordered, SortKey, Unordered};
 
 /// A constant that `get` turns into a handle.
 #[diagnostic::on_unimplemented(
@@ -139,7 +147,7 @@ impl<S: GenServer + Wire> Server<S> {
     /// [`SpawnError`]
     pub fn declare(self, node: &Service, kind: Kind<S>) -> Result<(), SpawnError> {
         self.check(&kind)?;
-        node.declare(self.name, kind.rolling_back_on_err())
+        node.node().add_kind(self.name, Arc::new(kind.rolling_back_on_err()))
     }
 }
 
@@ -182,9 +190,8 @@ impl<S, K: SortKey> Name for Index<S, K> {
     }
 }
 
-/// The handle of an [`Index`]. It is public for the indexes of workflows.
-#[doc(hidden)]
-pub fn declared_index<S, K: SortKey>(kind: &Durable<S>, name: &str) -> Query<K, String> {
+/// The handle of an [`Index`].
+pub(crate) fn declared_index<S, K: SortKey>(kind: &Durable<S>, name: &str) -> Query<K, String> {
     kind.index::<K>(name).with_exact_keys()
 }
 
@@ -361,10 +368,8 @@ macro_rules! constants {
 
 constants!(Server<S>, Index<S, K>, Field<C>, EventStream<E>, Register<T>);
 
-/// Returns a valid name, and panics for any other. It is public for the constants of workflows.
-#[doc(hidden)]
-#[must_use]
-pub const fn checked(name: &'static str, bytes_max: usize) -> &'static str {
+/// Returns a valid name, and panics for any other.
+pub(crate) const fn checked(name: &'static str, bytes_max: usize) -> &'static str {
     assert!(!name.is_empty(), "a name cannot be empty");
     assert!(name.len() <= bytes_max, "this name is too long");
     assert!(name.as_bytes()[0] != b'$', "a name cannot begin with `$`");

@@ -6,14 +6,15 @@ use netkernel::Responder;
 use shards::Broken;
 use shards::rows::Span;
 
-use super::leader::BATCH_EVENTS;
+use super::BATCH_EVENTS;
+use crate::books::Cached;
 use crate::error::Error;
 use crate::format::rows::changes::Subject;
 use crate::format::rows::streams::event;
 use crate::format::rows::terms::TermId;
 use crate::format::wire::{Entries, Position, Reply};
 use crate::leader::reads::{self, Found};
-use crate::leader::{Cached, Leader, State};
+use crate::leader::{Leader, State};
 
 /// Replies with the events from a number on, or from the oldest.
 pub(crate) async fn answer(
@@ -49,5 +50,6 @@ pub(crate) async fn answer(
     };
     let none =
         Reply::done(&Entries { from: Position { log: 0, number: from.unwrap_or(0) }, values: Vec::new() });
-    reads::await_rows(&leader, &leader.stream_changed, find, none, responder).await
+    let signals = leader.state().streams.signals();
+    reads::await_rows(&leader, &signals.changed, find, none, responder).await
 }

@@ -3,14 +3,13 @@
 use netkernel::host::LogSpan;
 use shards::Broken;
 
-use super::commit::Cause;
 use super::key::Active;
+use super::turn::Cause;
+use crate::books::items::{Failure, Item};
 use crate::error::Error;
 use crate::format::wire::Ask;
 use crate::messages::calls;
 use crate::reminders::crashes::Verdict;
-use crate::reminders::failing::Failure;
-use crate::reminders::items::Item;
 use crate::turns::naming;
 
 impl Active {
@@ -82,7 +81,7 @@ impl Active {
             return Box::pin(self.run_shared(item)).await;
         }
         match self.stage_item(item) {
-            Ok(()) => self.turn(Cause::Due(item)).await.map(drop),
+            Ok(()) => self.turn(Cause::Due(item), None).await.map(drop),
             Err(error) => self.fail(item, Failure::Turn(error)).await,
         }
     }
