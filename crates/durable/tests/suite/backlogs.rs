@@ -46,6 +46,11 @@ impl Item {
         self.text = text;
     }
 
+    #[cast]
+    fn remember(&mut self, text: String) {
+        self.text = text;
+    }
+
     async fn set(&mut self, rows: Vec<u64>, value: Option<String>) {
         for row in rows {
             match &value {
@@ -70,8 +75,8 @@ impl Item {
                 Flood::NewMap => drop(new.insert(row, value).await),
                 Flood::Log => drop(self.log.push(value)),
                 Flood::Events => cx.emit("events", &value),
-                Flood::Reminders => cx.remind(&row.to_string(), 600 * SECOND, ItemWrite { text: value }),
-                Flood::OneReminder => cx.remind("one", 600 * SECOND, ItemWrite { text: value }),
+                Flood::Reminders => cx.remind(&row.to_string(), 600 * SECOND, ItemRemember { text: value }),
+                Flood::OneReminder => cx.remind("one", 600 * SECOND, ItemRemember { text: value }),
                 Flood::Registers => NAMES.set(cx, &row.to_string(), &value),
                 Flood::TrimmedLog => {
                     self.log.push(value);
