@@ -24,35 +24,35 @@ use crate::address::Text;
 )]
 pub trait RingKey {
     /// The bytes that are hashed.
-    fn ring_key(&self) -> impl AsRef<[u8]>;
+    fn ring_key(self) -> impl AsRef<[u8]>;
 }
 
 // An implementation for each `T: AsRef<[u8]>` would exclude those for integers.
 #[diagnostic::do_not_recommend]
 impl<T: AsRef<[u8]> + ?Sized> RingKey for &T {
     #[inline]
-    fn ring_key(&self) -> impl AsRef<[u8]> {
-        *self
+    fn ring_key(self) -> impl AsRef<[u8]> {
+        self
     }
 }
 
 impl RingKey for String {
     #[inline]
-    fn ring_key(&self) -> impl AsRef<[u8]> {
+    fn ring_key(self) -> impl AsRef<[u8]> {
         self
     }
 }
 
 impl RingKey for Vec<u8> {
     #[inline]
-    fn ring_key(&self) -> impl AsRef<[u8]> {
+    fn ring_key(self) -> impl AsRef<[u8]> {
         self
     }
 }
 
 impl<const LEN: usize> RingKey for [u8; LEN] {
     #[inline]
-    fn ring_key(&self) -> impl AsRef<[u8]> {
+    fn ring_key(self) -> impl AsRef<[u8]> {
         self
     }
 }
@@ -60,8 +60,8 @@ impl<const LEN: usize> RingKey for [u8; LEN] {
 macro_rules! integer_key {
     ($($integer:ty)*) => {$(
         impl RingKey for $integer {
-            fn ring_key(&self) -> impl AsRef<[u8]> {
-                Text::of(self)
+            fn ring_key(self) -> impl AsRef<[u8]> {
+                Text::of(&self)
             }
         }
     )*};

@@ -382,7 +382,6 @@ impl Drop for Outer {
 }
 
 /// Whether a state is being encoded or decoded with its field names. It is for servers in other languages.
-
 #[must_use]
 pub fn is_named_form() -> bool {
     STATE.with_borrow(|state| state.as_ref().is_some_and(|state| state.is_named))

@@ -223,6 +223,7 @@ impl Active {
 }
 
 /// The first row that matches decides.
+#[expect(clippy::match_same_arms, reason = "the order of the rows matters")]
 fn judge(changes: Result<Changes, Error>, reply: CallReply) -> Verdict {
     match (changes, reply) {
         (_, CallReply::Unfit(error)) => Verdict::Fail(error),

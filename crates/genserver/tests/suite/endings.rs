@@ -26,7 +26,7 @@ impl GenServer for Holder {
         let (in_task, in_stream) = (Arc::clone(&self.resource), Arc::clone(&self.resource));
         cx.spawn(async move {
             let _held = in_task;
-            std::future::pending().await
+            std::future::pending::<()>().await;
         });
         cx.cast_after(3_600 * SECOND, Arc::clone(&self.resource));
         cx.attach_poll(move |_| {

@@ -131,7 +131,7 @@ impl GenServer for Worker {
         let resource = Resource(Arc::clone(&self.run), cx.pid().clone());
         cx.spawn(async move {
             let _held = resource;
-            std::future::pending().await
+            std::future::pending::<()>().await;
         });
         let is_refused = self.run.random().below(20) == 0;
         if is_refused { Err("the start fails".into()) } else { Ok(()) }
