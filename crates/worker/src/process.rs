@@ -163,10 +163,12 @@ mod platform {
         // SAFETY: between `fork` and `exec` it makes only system calls, which take no pointers, allocate nothing and lock nothing.
         unsafe {
             command.pre_exec(|| {
-                // The leader of a group cannot start a session, so it leaves a group that the caller has asked for.
-                libc::setpgid(0, libc::getpgid(libc::getppid()));
-                // It fails only if the process leads a group already, as after this hook from an earlier use of the command.
-                libc::setsid();
+                // The leader of a group cannot start a session, so it leaves a group that the caller has asked for. Both
+                // fail if it leads a session already, as after this hook from an earlier use of the command.
+                if libc::setsid() == -1 {
+                    libc::setpgid(0, libc::getpgid(libc::getppid()));
+                    libc::setsid();
+                }
                 Ok(())
             });
         }
