@@ -162,9 +162,10 @@ impl<S: GenServer> ByKey<S> {
                 let replicas = node.replicas_of_key(key, *replicas, name);
                 replicas.into_iter().map(|replica| (replica.addr, replica.up)).collect()
             }),
-            // A client does not know which members are up.
             Origin::Client(client) => client.upgrade().map(|client| {
-                client.addrs_of_key(key, *replicas, name).into_iter().map(|addr| (addr, true)).collect()
+                let known = client.known();
+                let ids = known.ring.replicas(key, *replicas).map(|member| &member.id);
+                ids.map(|id| (client.addr(id, name), known.is_up(id))).collect()
             }),
         };
         Candidates { kernel: self.kernel.clone(), replicas: replicas.unwrap_or_default() }

@@ -21,6 +21,7 @@ pub(crate) struct Known {
     pub(crate) ring: HashRing<RingMember>,
     /// The ring's fingerprint.
     pub(crate) fingerprint: Fingerprint,
+    unavailable: BTreeSet<String>,
 }
 
 impl Known {
@@ -36,7 +37,18 @@ impl Known {
         let nodes: Vec<_> = nodes.collect::<Option<_>>()?;
         let ring = HashRing::builder().nodes(nodes).build().ok()?;
         let fingerprint = ring.fingerprint();
-        (fingerprint.to_string() == followed.fingerprint).then_some(Self { name, ring, fingerprint })
+        let unavailable = followed.unavailable.iter().cloned().collect();
+        (fingerprint.to_string() == followed.fingerprint).then_some(Self {
+            name,
+            ring,
+            fingerprint,
+            unavailable,
+        })
+    }
+
+    /// Whether that member sees a node as neither down nor draining.
+    pub(crate) fn is_up(&self, id: &NodeId) -> bool {
+        !self.unavailable.contains(id.as_str())
     }
 
     /// The address of a node of the ring.

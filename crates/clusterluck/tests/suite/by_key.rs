@@ -18,6 +18,11 @@ impl Shard {
         self.0.push(value);
     }
 
+    #[cast]
+    async fn rest(&mut self) {
+        tokio::time::sleep(10 * SECOND).await;
+    }
+
     /// Its node, and the values since the last call.
     async fn take(&mut self, cx: &mut Cx<Self>) -> (NodeId, Vec<u64>) {
         (cx.system().node().clone(), std::mem::take(&mut self.0))
@@ -83,6 +88,25 @@ async fn calls_and_casts_fail_over_to_the_same_replica() {
         assert_eq!(error.tried(), [(owner.clone(), CastFailure::NotConnected { node: owner.clone() })]);
         assert_eq!(error.into_message().value, 9);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_skips_an_owner_that_shuts_down_as_a_node_does() {
+    let network = MemoryNetwork::new();
+    let nodes = shards(&network, 3).await;
+    let (client, key) = (client(&network, &nodes[0]).await, key_of(&nodes[2]));
+    let handles = [nodes[0].by_key("shard", &key), client.by_key("shard", &key)];
+    assert_eq!(reached(&handles[1]).await, nodes[2].id());
+    nodes[2].spawn("slow", Shard::default()).await.unwrap();
+    nodes[2].addr::<Shard>(&nodes[2].id(), "slow").rest().await.unwrap();
+    let next = nodes[0].view().ring().replicas(&key, 2).nth(1).unwrap().id.clone();
+    let meanwhile = async {
+        tokio::time::sleep(2 * SECOND).await;
+        for shard in &handles {
+            assert_eq!(reached(shard).await, next);
+        }
+    };
+    tokio::join!(nodes[2].shutdown(60 * SECOND), meanwhile);
 }
 
 #[tokio::test(start_paused = true)]

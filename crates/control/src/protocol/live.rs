@@ -32,6 +32,8 @@ pub struct Followed {
     pub nodes: Vec<RingNodeInfo>,
     /// The ring's fingerprint, 64 hexadecimal digits. A ring built from these nodes must have the same one.
     pub fingerprint: String,
+    /// The ids of the members that are down or draining.
+    pub unavailable: Vec<String>,
 }
 
 /// A node on the ring.

@@ -63,11 +63,13 @@ fn followed(view: &Arc<View>) -> Followed {
         weight: member.weight,
         zone: member.zone.map(ToString::to_string),
     });
+    let unavailable = view.members().iter().filter(|member| !member.is_up());
     let mut followed = Followed {
         version: 0,
         ring: view.ring_name().map(ToString::to_string),
         nodes: nodes.collect(),
         fingerprint: view.ring().fingerprint().to_string(),
+        unavailable: unavailable.map(|member| member.id.to_string()).collect(),
     };
     let mut hasher = DefaultHasher::new();
     followed.hash(&mut hasher);
