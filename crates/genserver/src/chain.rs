@@ -49,6 +49,10 @@ impl Callers {
         self.0.push(server);
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Pid> {
+        self.0.iter()
+    }
+
     pub(crate) fn chain(&self) -> Option<Arc<Chain>> {
         (!self.is_empty()).then(|| Arc::new(Chain::new(self.0[..].into())))
     }

@@ -64,11 +64,11 @@ pub(crate) type Role = Box<dyn std::fmt::Display + Send + Sync>;
 pub(crate) type Then<S> = Box<dyn FnOnce(Ended<S>) + Send + Sync>;
 
 /// What may be set for each server.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct Options {
     pub(crate) mailbox_messages: usize,
-    /// Its supervisor stops it, not the system's shutdown.
-    pub(crate) supervised: bool,
+    /// If it has one, that stops it, and not the system's shutdown.
+    pub(crate) supervisor: Option<Pid>,
     /// It is among the system's servers, as those are shown.
     pub(crate) listed: bool,
 }

@@ -36,6 +36,8 @@ pub(crate) struct Scope {
     caller: Option<Arc<Chain>>,
     /// Set while what a server owned is dropped.
     exit: Option<Exit>,
+    /// Set while an aborted task of this server is dropped.
+    aborted: Option<Pid>,
     /// Calls whose `ReplyTo` a panic dropped: they are told once its message is known.
     orphans: Vec<Box<dyn Orphan>>,
 }
@@ -188,6 +190,15 @@ pub(crate) fn exit() -> Option<Exit> {
     CURRENT.with_borrow(|current| current.as_ref().and_then(|scope| scope.exit.clone()))
 }
 
+/// A call is dropped while its caller waits. If an aborted task has held it, the server has not drained.
+pub(crate) fn note_unanswered() {
+    CURRENT.with_borrow(|current| {
+        if let Some(Scope { aborted: Some(server), system: Some(system), .. }) = current.as_deref() {
+            system.note_undrained(server);
+        }
+    });
+}
+
 /// Leaves a call to be told of the panic that is unwinding, if it unwinds a handler.
 pub(crate) fn adopt(orphan: Box<dyn Orphan>) -> Result<(), Box<dyn Orphan>> {
     CURRENT.with_borrow_mut(|current| match current {
@@ -211,17 +222,29 @@ pub(crate) fn carry<F>(here: &Pid, future: F) -> Carried<F> {
     });
     let mut traced = Traced::now();
     traced.begin(here, "task", SpanKind::Internal);
-    Carried { future, scope, traced, log: LogSpan::current() }
+    Carried { future: Some(future), server: here.clone(), scope, traced, log: LogSpan::current() }
 }
 
 pin_project! {
     /// A future polled in a scope of its own.
     pub(crate) struct Carried<F> {
+        // `None` once it has completed.
         #[pin]
-        future: F,
+        future: Option<F>,
+        server: Pid,
         scope: Place,
         traced: Traced,
         log: LogSpan,
+    }
+
+    impl<F> PinnedDrop for Carried<F> {
+        fn drop(this: Pin<&mut Self>) {
+            let mut carried = this.project();
+            if let (Some(scope), true) = (carried.scope.as_mut(), carried.future.is_some()) {
+                scope.aborted = Some(carried.server.clone());
+                enter(carried.scope, || carried.future.set(None));
+            }
+        }
     }
 }
 
@@ -229,7 +252,13 @@ impl<F: Future> Future for Carried<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let carried = self.project();
-        carried.log.scope(|| carried.traced.run(|| enter(carried.scope, || carried.future.poll(context))))
+        let mut carried = self.project();
+        let future = carried.future.as_mut().as_pin_mut().expect("a completed task is not polled");
+        let polled =
+            carried.log.scope(|| carried.traced.run(|| enter(carried.scope, || future.poll(context))));
+        if polled.is_ready() {
+            carried.future.set(None);
+        }
+        polled
     }
 }

@@ -41,7 +41,7 @@ pub struct Spawn<S: GenServer> {
 impl<S: GenServer> Spawn<S> {
     pub(crate) fn new(system: System, name: Option<String>, server: S) -> Self {
         let mailbox_messages = system.config().mailbox_messages;
-        let options = Options { mailbox_messages, supervised: false, listed: true };
+        let options = Options { mailbox_messages, supervisor: None, listed: true };
         Self {
             system,
             name,
@@ -122,9 +122,9 @@ impl<S: GenServer> Spawn<S> {
         self.launch(None).map(LocalAddr::new)
     }
 
-    pub(crate) fn supervised(mut self, siblings: TaskTracker) -> Self {
+    pub(crate) fn supervised(mut self, supervisor: Pid, siblings: TaskTracker) -> Self {
         self.siblings = Some(siblings);
-        self.options.supervised = true;
+        self.options.supervisor = Some(supervisor);
         self
     }
 

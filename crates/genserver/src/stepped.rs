@@ -152,7 +152,7 @@ impl<S: GenServer> Stepped<S> {
     ) -> Result<Self, StartError> {
         let pid = Pid::new(system.node().clone(), system.incarnation(), system.number(), None);
         let mailbox_messages = system.config().mailbox_messages;
-        let options = Options { mailbox_messages, supervised: false, listed: false };
+        let options = Options { mailbox_messages, supervisor: None, listed: false };
         let scope = Scope::of(pid.clone(), system.clone());
         let process =
             Process::new(pid, system.clone(), system.routes()?, options, None, Some(Box::new(role)));

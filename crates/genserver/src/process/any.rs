@@ -33,7 +33,7 @@ pub(crate) trait AnyProcess: Send + Sync {
     fn label(&self) -> String;
     fn any(self: Arc<Self>) -> Arc<dyn Any + Send + Sync>;
     fn info(&self) -> ServerInfo;
-    fn is_supervised(&self) -> bool;
+    fn supervisor(&self) -> Option<&Pid>;
     fn is_listed(&self) -> bool;
     fn stop(&self, stop: Stop);
     /// Registers a watcher, or gives it back with the exit if the server has ended.
@@ -107,8 +107,8 @@ impl<S: GenServer> AnyProcess for Process<S> {
         }
     }
 
-    fn is_supervised(&self) -> bool {
-        self.options.supervised
+    fn supervisor(&self) -> Option<&Pid> {
+        self.options.supervisor.as_ref()
     }
 
     fn is_listed(&self) -> bool {

@@ -36,6 +36,7 @@ pub(super) type Starting = Pin<Box<dyn Future<Output = Result<AnyServer, StartEr
 
 /// What a child needs of its supervisor.
 struct Parent {
+    pid: Pid,
     system: System,
     dependents: TaskTracker,
 }
@@ -144,7 +145,11 @@ impl Child {
         cx: &Cx<Supervisor>,
         launched: Launched,
     ) -> impl Future<Output = Result<AnyServer, StartError>> + use<> {
-        let parent = Parent { system: cx.system().clone(), dependents: cx.dependents().clone() };
+        let parent = Parent {
+            pid: cx.pid().clone(),
+            system: cx.system().clone(),
+            dependents: cx.dependents().clone(),
+        };
         let mut starting = (self.start)(parent, self.name.clone(), launched);
         // A factory is the user's, and runs in the supervisor: its panic is the child's failure.
         poll_fn(move |context| {
@@ -156,12 +161,12 @@ impl Child {
 }
 
 async fn start<S: GenServer>(
-    Parent { system, dependents }: Parent,
+    Parent { pid, system, dependents }: Parent,
     name: Option<String>,
     launched: Launched,
     server: S,
 ) -> Result<AnyServer, StartError> {
-    let spawn = Spawn::new(system.clone(), name, server).supervised(dependents);
+    let spawn = Spawn::new(system.clone(), name, server).supervised(pid, dependents);
     spawn.start(|process| *launched.locked() = Some(AnyServer { system, process })).await?;
     Ok(launched.locked().take().expect("a server is launched before it starts"))
 }

@@ -87,7 +87,7 @@ impl Request for StartChild {
 
 /// Stops and removes a child of a running [`Supervisor`]. Replies whether the child existed.
 ///
-/// The reply comes when the child has ended. A child that asks for its own stop gets it before.
+/// The reply comes when the child has ended. If the caller is that child or a server below it, the reply comes before.
 ///
 /// For a child that waits for a restart, give its [latest instance](ChildInfo::last_pid).
 #[derive(Debug)]
@@ -198,7 +198,8 @@ impl Supervisor {
         cx: &mut Cx<Self>,
     ) -> Outcome {
         let Some(position) = position else { return reply.send(false) };
-        if self.children[position].last_pid.as_ref().is_some_and(|pid| Callers::current().contains(pid)) {
+        let waits = |child| Callers::current().iter().any(|caller| cx.system().is_in_tree(caller, child));
+        if self.children[position].last_pid.as_ref().is_some_and(waits) {
             // The child cannot stop before it has the reply.
             let outcome = reply.send(true);
             self.remove(position, cx).await;

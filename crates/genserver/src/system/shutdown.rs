@@ -17,7 +17,8 @@ pub enum Stopped {
     Drained,
     /// Work may be lost.
     Forced {
-        /// The servers that were killed, panicked, or exited with accepted messages during the shutdown, in the order they were started.
+        /// The servers that were killed or panicked during the shutdown, or exited with accepted messages or with a task that owed a reply.
+        /// They are in the order they were started.
         servers: Vec<Pid>,
     },
 }
@@ -32,7 +33,7 @@ impl System {
         let deadline = Instant::now() + within.min(FOREVER);
         let servers = self.0.registry.close();
         let _late = tokio::time::timeout_at(deadline, async {
-            for server in servers.iter().rev().filter(|server| !server.is_supervised()) {
+            for server in servers.iter().rev().filter(|server| server.supervisor().is_none()) {
                 server.stop(Stop::graceful(within));
                 let _ended = process::when_ended(self, &**server).await;
             }

@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use genserver::{
-    CallError, Child, Children, Cx, Exit, GenServer, HandleCast, InitError, LocalAddr, Outcome, Stop,
-    StopChild, StopNamedChild, Stopped, Strategy, Supervisor, System,
+    CallError, Child, Children, Cx, Exit, GenServer, HandleCall, HandleCast, InitError, LocalAddr, Outcome,
+    ReplyTo, Stop, StopChild, StopNamedChild, Stopped, Strategy, Supervisor, System,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use crate::common::{Lab, Log, Quit, SECOND, Toil, settle};
+use crate::common::{Echo, Lab, Log, Quit, SECOND, Toil, settle};
 
 /// Gives a clone of its resource to a task, a timer and a stream.
 struct Holder {
@@ -159,6 +159,37 @@ async fn a_shutdown_names_a_server_that_exits_with_accepted_messages() {
     assert_eq!(forced(system.shutdown(60 * SECOND).await), ["lab"]);
 }
 
+/// Replies from a task, after so many seconds.
+struct Deferrer;
+
+impl GenServer for Deferrer {}
+
+impl HandleCall<Echo> for Deferrer {
+    async fn call(&mut self, Echo(seconds): Echo, reply: ReplyTo<u64>, cx: &mut Cx<Self>) -> Outcome {
+        cx.spawn(async move {
+            sleep(Duration::from_secs(seconds)).await;
+            let _continues = reply.send(seconds);
+        });
+        Outcome::Continue
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_names_a_server_whose_task_owes_a_reply() {
+    let system = System::local();
+    let answered = system.spawn("answered", Deferrer).await.unwrap();
+    assert_eq!(answered.call(Echo(1)).await, Ok(1));
+    let abandoned = system.spawn("abandoned", Deferrer).await.unwrap();
+    abandoned.call(Echo(100)).timeout(SECOND).await.unwrap_err();
+    let owing = system.spawn("owing", Deferrer).await.unwrap();
+    let (reply, stopped) = tokio::join!(owing.call(Echo(2)).into_future(), async {
+        settle().await;
+        system.shutdown(60 * SECOND).await
+    });
+    assert_eq!(reply, Err(CallError::NoReply));
+    assert_eq!(forced(stopped), ["owing"]);
+}
+
 /// Where a [`Caller`] calls the server `root`.
 #[derive(Clone, Copy, PartialEq)]
 enum Place {
@@ -299,6 +330,28 @@ async fn a_child_can_ask_its_supervisor_to_stop_it() {
     assert_eq!((child.ended().await, Instant::now()), (Exit::Shutdown, began));
     assert_eq!(caller.outcomes(), ["Ok(true)"]);
     assert!(root.call(Children).await.unwrap().is_empty());
+}
+
+/// The handler removes that child of the root.
+impl HandleCast<&'static str> for Caller {
+    async fn cast(&mut self, name: &'static str, _cx: &mut Cx<Self>) -> Outcome {
+        let root = self.system.whereis::<Supervisor>("root").unwrap();
+        let outcome = root.call(StopNamedChild(name.into())).await;
+        self.outcomes.lock().unwrap().push(format!("{outcome:?}"));
+        Outcome::Continue
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_can_ask_for_the_stop_of_its_subtree() {
+    let (caller, began) = (Caller::new(Place::Handler), Instant::now());
+    let shared = caller.clone();
+    let inner = Child::new("inner", move || Supervisor::new(Strategy::OneForOne).child(shared.child()));
+    caller.start_root(Supervisor::new(Strategy::OneForOne).child(inner)).await;
+    let child = caller.system.whereis::<Caller>("caller").unwrap();
+    child.cast("inner").await.unwrap();
+    assert_eq!((child.ended().await, Instant::now()), (Exit::Shutdown, began));
+    assert_eq!(caller.outcomes(), ["Ok(true)"]);
 }
 
 #[tokio::test(start_paused = true)]
