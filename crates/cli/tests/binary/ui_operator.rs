@@ -316,6 +316,10 @@ async fn a_poll_keeps_the_focus_the_scroll_position_and_the_selection() {
     }
     shop.browser.run("location.hash = '#/durable/keys?kind=accounts'").await;
     assert!(!shop.browser.shows(&["no keys", "read at"]).await.contains("live,"));
+    shop.browser.click("Cluster").await;
+    shop.browser.shows(&["live, via shop"]).await;
+    shop.browser.run("void (window.fetch = () => new Promise(() => {}))").await;
+    assert!(!shop.browser.shows(&["waiting for an answer since"]).await.contains("live,"));
     shop.browser.close().await;
 }
 
@@ -359,7 +363,8 @@ async fn a_lost_quorum_is_named_with_its_runbook_in_every_view() {
     let ports = [(); 3].map(|()| place.reserve_port());
     let start = async |id: &str, port: &str| {
         let (folder, meet) = (place.path().join(id).display().to_string(), format!("127.0.0.1:{}", ports[0]));
-        let store = ["--durable", "ash", "--data-dir", &folder, "--meet", &meet, "--expect", "1"];
+        let store =
+            ["--durable", "ash", "--data-dir", &folder, "--meet", &meet, "--expect", "1", "--demo-accounts"];
         place.node_at(id, port, &store).await
     };
     let ash = start("ash", &ports[0]).await;
@@ -381,6 +386,8 @@ async fn a_lost_quorum_is_named_with_its_runbook_in_every_view() {
     browser.shows(&["the durable store has lost its quorum"]).await;
     browser.click("Cluster").await;
     browser.shows(&[banner[0], "quorum lost"]).await;
+    browser.run("location.hash = '#/find?key=ada'").await;
+    browser.shows(&["durable accounts", "the durable store has lost its quorum"]).await;
     assert!(include_str!("../../../../docs/pages/runbooks.md").contains("\n## A lost quorum\n"));
     browser.close().await;
 }

@@ -21,7 +21,7 @@ function foundCard(key, { layer, name, on, state, error }) {
   const flow = layer === "durable" && flowOf(name), place = on ? ` ${layer === "durable" ? "led by" : "on"} ${on}` : "";
   const title = flow ? ["run of ", make("b", {}, flow)] : [`${layer} `, make("b", {}, layer === "durable" ? link("durable/key", { kind: name, key }, name) : name)];
   // The stored state of a run is internal.
-  const content = error ? make("pre", { className: "outcome failed" }, error)
+  const content = error ? make("pre", { className: "outcome failed" }, layer === "durable" && withLostQuorum(error) || error)
     : flow ? make("p", {}, runLink(flow, key, "Open its timeline")) : make("pre", {}, ...withTimes(state));
   return make("div", {}, ...title, place, content);
 }

@@ -78,6 +78,7 @@ impl Layers {
         let document = json!({
             "activity": RatesDocument::new(&rates),
             "history": self.history.iter().map(|(_, point)| point.clone()).collect::<Value>(),
+            "durable_kinds": directory.durable.keys().collect::<Vec<_>>(),
             "kinds": directory.keyed.keys().chain(directory.durable.keys()).collect::<BTreeSet<_>>(),
             "lost_quorums": quorums::lost(&Vec::from_iter(statuses.into_iter().flatten()), &silent),
             "shards": shards(&stores),

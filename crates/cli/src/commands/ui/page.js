@@ -5,7 +5,7 @@ const colour = at => COLOURS[at % COLOURS.length];
 const dot = at => make("span", { className: "dot", style: `background: ${colour(at)}` });
 const named = at => make("span", {}, dot(at), make("b", {}, now.members[at].id));
 
-let now, before, marked, isSlow;
+let now, before, marked, isSlow, askedAt;
 
 // Kept for this tab alone. A cookie would go to every other server on this machine, and an address is copied by people.
 sessionStorage.token = new URLSearchParams(location.search).get("token") ?? sessionStorage.token ?? "";
@@ -18,12 +18,21 @@ async function ask(path, message) {
   const text = await answer.text();
   if (!answer.ok) {
     const { message, advice } = JSON.parse(text).error;
-    // The node names only the last member that it has tried.
-    const lost = answer.status === 502 && /^(durable|workflows)/.test(path) && lostQuorums().find(({ is_store }) => is_store);
-    const says = lost ? `${lost.subject} has lost its quorum: see the runbook “A lost quorum” (${message})` : advice ? `${message}: ${advice}` : message;
+    const says = answer.status === 502 && needsStore(path) && withLostQuorum(message) || (advice ? `${message}: ${advice}` : message);
     throw Object.assign(Error(says), { status: answer.status });
   }
   return text;
+}
+
+function needsStore(path) {
+  const [first, kind] = path.split(/[/?]/).map(decodeURIComponent);
+  return ["durable", "workflows"].includes(first) || ["call", "cast"].includes(first) && now?.application.durable_kinds.includes(kind);
+}
+
+/** The cause of a store's error, if it has lost its quorum. The node names only the last member that it has tried. */
+function withLostQuorum(message) {
+  const lost = lostQuorums().find(({ is_store }) => is_store);
+  return lost && `${lost.subject} has lost its quorum: see the runbook “A lost quorum” (${message})`;
 }
 
 /** How much of something a second, between the last two looks; null at the first. */
@@ -226,6 +235,8 @@ const showSections = () => [showFindings, showRates, showParts, showRing, showMe
   .forEach(part => part());
 
 async function look() {
+  askedAt = Date.now();
+  const late = setInterval(showPace, 1000);
   try {
     show(JSON.parse(await ask("state")));
   } catch ({ message, status }) {
@@ -233,6 +244,8 @@ async function look() {
     write("why", message);
     [$("lost").hidden, $("unlock").hidden] = [false, status !== 403];
   }
+  clearInterval(late);
+  askedAt = null;
   showPace();
 }
 

@@ -92,6 +92,7 @@ function showPace() {
     : age && !view.live ? [`${age}, via ${now.asked}`, "faint"]
     : isPaused() ? ["paused while text is selected", "note"]
     : age && reading && Date.now() - reading.since > LATE_MS ? [`waiting for an answer; ${age}`, "note"]
+    : askedAt && Date.now() - askedAt > LATE_MS ? [`waiting for an answer since ${utc(askedAt).slice(11)}`, "note"]
     : isSlow ? ["some members are slow to answer", "note"] : [`live, via ${now.asked}`, "faint"];
   $("live").className = style;
   write("live", says);
