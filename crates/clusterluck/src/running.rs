@@ -140,7 +140,7 @@ impl Running {
         for layer in &layers {
             layer.finish_work(left() * 7 / 8).await;
         }
-        let mut is_drained = self.base.servers.shutdown(left() / 2).await == genserver::Stopped::Drained;
+        let mut is_drained = self.base.servers.shutdown(left() * 7 / 8).await == genserver::Stopped::Drained;
         // After the gen_servers, whose handlers may have used them until now.
         for layer in &layers {
             is_drained &= layer.stop(left() / 2).await;

@@ -53,8 +53,10 @@ pub enum RunError {
     /// The node could not leave the ring. It has stopped, and keeps its data.
     #[error("the node stopped without leaving the ring: {0}")]
     NotLeft(#[source] LeaveError),
-    /// The node has stopped, and dropped the work that remained after the grace period.
-    #[error("the node did not finish within {grace:?}; the remaining work was dropped")]
+    /// The node has stopped, and dropped the work that remained after the grace period, or that a server left unhandled.
+    #[error(
+        "the node did not finish within {grace:?}, or a server exited with work; the remaining work was dropped"
+    )]
     TimedOut {
         /// The grace period.
         grace: Duration,
