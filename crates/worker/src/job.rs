@@ -11,8 +11,8 @@ use netkernel::host;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use workflow::__worker::{
-    Assignment, Demand, Emitted, Emitter, Link, Offer, POLL_PERIOD, Permission, STOPS_WITHIN, Seat, Stage,
-    Update,
+    Assignment, Demand, Emitted, Emitter, HEARTBEAT_PERIOD, Link, Offer, Permission, STOPS_WITHIN, Stage,
+    TrialSlot, Update,
 };
 use workflow::Error;
 
@@ -41,27 +41,28 @@ impl Job<'_> {
     pub(crate) async fn run(self) {
         let _keeps_a_unit_test_from_skipping = self.link().store().begin_work();
         // A trial lasts until its outcome is committed.
-        let mut seat = None;
-        let outcome = match self.begin(&mut seat).await {
-            Some(assignment) => self.attempt(assignment, seat.as_mut()).await,
+        let mut trial_slot = None;
+        let outcome = match self.begin(&mut trial_slot).await {
+            Some(assignment) => self.attempt(assignment, trial_slot.as_mut()).await,
             None => None,
         };
         self.enter(Stage::Reporting);
         self.persist(|| self.link().finish(&self.offer, outcome.as_ref())).await;
     }
 
-    async fn begin(&self, seat: &mut Option<Seat>) -> Option<Assignment> {
+    async fn begin(&self, trial_slot: &mut Option<TrialSlot>) -> Option<Assignment> {
         let claim = self.link().claim();
         loop {
             self.unless_returned(self.poller.enter_with_room(&self.offer, Stage::Asking)).await?;
-            match self.persist(|| self.link().begin(&self.offer, claim, seat.as_ref())).await {
+            match self.persist(|| self.link().begin(&self.offer, claim, trial_slot.as_ref())).await {
                 Permission::Granted(assignment) => {
                     return self.persist(|| self.link().complete(&self.offer, &assignment)).await;
                 }
                 Permission::Suspected(suspicion) => {
                     self.enter(Stage::Waiting);
-                    *seat = Some(
-                        self.unless_returned(Seat::take(self.link().store().system(), suspicion)).await?,
+                    *trial_slot = Some(
+                        self.unless_returned(TrialSlot::take(self.link().store().system(), suspicion))
+                            .await?,
                     );
                 }
                 Permission::Refused => return None,
@@ -83,7 +84,7 @@ impl Job<'_> {
     async fn attempt(
         &self,
         assignment: Assignment,
-        seat: Option<&mut Seat>,
+        trial_slot: Option<&mut TrialSlot>,
     ) -> Option<(Assignment, Outcome)> {
         let (progress, emitted) = Emitter::channel(self.poller.kind.code.stops_itself);
         let attempt = &Attempt::new(
@@ -104,7 +105,7 @@ impl Job<'_> {
         };
         let work = async { tokio::join!(code, self.store_progress(attempt, emitted, ended)).0 };
         let supervision = async {
-            tokio::join!(self.follow_doubts(attempt), self.excuse(attempt, seat), self.watch(attempt))
+            tokio::join!(self.follow_doubts(attempt), self.excuse(attempt, trial_slot), self.watch(attempt))
         };
         host::select! {
             biased;
@@ -190,10 +191,10 @@ impl Job<'_> {
     }
 
     /// A draining worker may be killed at any time, and the next trial may end it.
-    async fn excuse(&self, attempt: &Attempt, seat: Option<&mut Seat>) {
+    async fn excuse(&self, attempt: &Attempt, trial_slot: Option<&mut TrialSlot>) {
         let passed = async {
-            match seat {
-                Some(seat) => seat.passed().await,
+            match trial_slot {
+                Some(trial_slot) => trial_slot.passed().await,
                 None => forever().await,
             }
         };
@@ -208,7 +209,7 @@ impl Job<'_> {
     /// Names code that blocks, until the worker interrupts it.
     async fn watch(&self, attempt: &Attempt) {
         let (run, operation) = (attempt.run(), attempt.operation());
-        while tokio::time::timeout(POLL_PERIOD, self.poller.reached(Phase::Interrupted)).await.is_err() {
+        while tokio::time::timeout(HEARTBEAT_PERIOD, self.poller.reached(Phase::Interrupted)).await.is_err() {
             if attempt.activity().is_newly_blocking() {
                 tracing::warn!(
                     run,
@@ -244,7 +245,7 @@ impl Job<'_> {
                 );
             }
             tokio::time::sleep(pause).await;
-            pause = (2 * pause).min(POLL_PERIOD);
+            pause = (2 * pause).min(HEARTBEAT_PERIOD);
         }
     }
 

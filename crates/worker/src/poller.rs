@@ -7,7 +7,7 @@ use durable::seams::hosting::HostingCaller;
 use netkernel::host::{self, Tasks, watch};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use workflow::__worker::{Link, News, Offer, POLL_PERIOD, Stage, Tickets, WorkerPhase, isolated, locked};
+use workflow::__worker::{HEARTBEAT_PERIOD, Leases, Link, News, Offer, Stage, WorkerPhase, isolated, locked};
 
 use crate::builder::StartError;
 use crate::code::Code;
@@ -27,7 +27,7 @@ pub(crate) struct Poller {
     /// For async code, which may block by mistake.
     pub(crate) isolated: Tasks,
     phase: watch::Sender<Phase>,
-    tickets: Mutex<Tickets<Arc<Status>>>,
+    tickets: Mutex<Leases<Arc<Status>>>,
     /// The code of an attempt has ended.
     freed: Notify,
     poll_now: Notify,
@@ -48,7 +48,7 @@ impl Poller {
         let poller = Arc::new(Self {
             isolated: isolated(|| Tasks::new("the worker", store.system().panics())),
             phase: watch::Sender::new(Phase::Working),
-            tickets: Mutex::new(Tickets::new(kind.slots)),
+            tickets: Mutex::new(Leases::new(kind.slots)),
             freed: Notify::new(),
             poll_now: Notify::new(),
             kind,
@@ -132,16 +132,16 @@ impl Poller {
         tracing::info!(task, slots = self.kind.slots, "the worker polls for a task");
         let mut failures = 0_u32;
         loop {
-            let next = Instant::now() + POLL_PERIOD;
+            let next = Instant::now() + HEARTBEAT_PERIOD;
             let load = locked(&self.tickets).load(!self.is_working());
             let is_last = load.phase == WorkerPhase::Stopped;
-            match self.kind.link.poll(load).await {
+            match self.kind.link.heartbeat(load).await {
                 _ if is_last => return,
                 Ok(news) => {
                     if std::mem::take(&mut failures) >= REPORTED_FAILURE {
                         tracing::info!(task, "the worker has reached the queue of a task");
                     }
-                    locked(&self.tickets).count_poll();
+                    locked(&self.tickets).count_heartbeat();
                     self.receive(news);
                 }
                 Err(error) => {

@@ -16,8 +16,8 @@ use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use workflow::__worker::{
-    Assignment, Demand, Link, News, Offer, POLL_PERIOD, Permission, SLOTS_MAX, STOPS_WITHIN, Stage, Tickets,
-    Update, WorkerPhase,
+    Assignment, Demand, HEARTBEAT_PERIOD, Leases, Link, News, Offer, Permission, SLOTS_MAX, STOPS_WITHIN,
+    Stage, Update, WorkerPhase,
 };
 use workflow::{Error, Failure, KIND_PREFIX};
 
@@ -70,7 +70,7 @@ struct Session<'a> {
     id: u64,
     link: Arc<Link>,
     /// Those that the poll lists have their tokens, each with its text.
-    tickets: Tickets<Option<(&'a str, Token)>>,
+    tickets: Leases<Option<(&'a str, Token)>>,
     /// One of its tasks has a trial that runs alone.
     has_trial: AtomicBool,
     /// An answer has at most one.
@@ -100,7 +100,7 @@ impl<'a> Session<'a> {
         let id = id.ok_or_else(|| {
             Problem::invalid_value("`session` is that of the last answer, and absent in the first poll")
         })?;
-        let mut tickets = Tickets::new(poll.slots);
+        let mut tickets = Leases::new(poll.slots);
         for text in &poll.running {
             let mut token = Token::parse(text, kind.name)?;
             token.postpone(poll.waited_ms.get(text).copied().unwrap_or(0).into());
@@ -117,9 +117,9 @@ impl<'a> Session<'a> {
         let mut pushed = self.listen().await;
         let load = self.tickets.load(self.poll.draining);
         let is_last = load.phase == WorkerPhase::Stopped;
-        let News { mut offers, doubted } = self.link.poll(load).await?;
+        let News { mut offers, doubted } = self.link.heartbeat(load).await?;
         polled.stop = self.review(&doubted).await;
-        let wait = if polled.stop.is_empty() { POLL_PERIOD } else { STOP_PAUSE };
+        let wait = if polled.stop.is_empty() { HEARTBEAT_PERIOD } else { STOP_PAUSE };
         let mut due = pin!(request.end_after(wait.saturating_sub(began.elapsed())));
         loop {
             offers.retain(|offer| self.tickets.get(offer.ticket()).is_none());
@@ -170,9 +170,9 @@ impl<'a> Session<'a> {
     async fn with_heartbeats<T>(&self, work: impl Future<Output = T>) -> T {
         let heartbeats = async {
             loop {
-                tokio::time::sleep(POLL_PERIOD).await;
+                tokio::time::sleep(HEARTBEAT_PERIOD).await;
                 let _the_next_poll_repeats_its_news =
-                    self.link.poll(self.tickets.load(self.poll.draining)).await;
+                    self.link.heartbeat(self.tickets.load(self.poll.draining)).await;
             }
         };
         host::select! {

@@ -12,10 +12,10 @@ use super::site::*;
 async fn offered(node: &Node) -> (Link, Offer) {
     let link = Link::new(node.store(), WORK.name(), "by hand").unwrap();
     let load = Load { slots: 1, ..Load::default() };
-    link.poll(load.clone()).await.unwrap();
+    link.heartbeat(load.clone()).await.unwrap();
     node.get(FLOWS).key("a").start(&0).await.unwrap();
     pass(1).await;
-    let offer = link.poll(load).await.unwrap().offers.pop().expect("the poll repeats the offer");
+    let offer = link.heartbeat(load).await.unwrap().offers.pop().expect("the heartbeat repeats the offer");
     (link, offer)
 }
 
@@ -24,7 +24,7 @@ fn a_poll_repeats_only_the_offers_that_it_does_not_list() {
     on_site(one_task, async |site| {
         let polled = site.nodes.on("n1", async |node| {
             let (link, offer) = offered(&node).await;
-            link.poll(Load { tickets: vec![offer.ticket(), 7], slots: 1, ..Load::default() }).await
+            link.heartbeat(Load { tickets: vec![offer.ticket(), 7], slots: 1, ..Load::default() }).await
         });
         let news = polled.await??;
         assert_eq!((news.offers.len(), news.doubted), (0, vec![7]));

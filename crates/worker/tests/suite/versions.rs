@@ -72,7 +72,8 @@ fn a_worker_of_0_1_5_is_refused_with_the_way_to_upgrade_and_its_task_loses_no_at
         let begin = site.nodes.on("n1", async |node| {
             let link = Link::new(node.store(), "work", "old").unwrap();
             let offer = loop {
-                if let Some(offer) = link.poll(Load { slots: 1, ..Load::default() }).await?.offers.pop() {
+                if let Some(offer) = link.heartbeat(Load { slots: 1, ..Load::default() }).await?.offers.pop()
+                {
                     break offer;
                 }
                 pass(1).await;

@@ -19,7 +19,7 @@ use crate::format::deaths::{ALONE_AFTER, Suspicion, Trial};
 
 /// An attempt's place in a round of trials. Drop it when the attempt's outcome is committed.
 #[derive(Debug)]
-pub struct Seat {
+pub struct TrialSlot {
     is_alone: bool,
     round: oneshot::Receiver<()>,
 }
@@ -43,10 +43,10 @@ struct State {
 struct Suspect {
     window: Duration,
     since: Instant,
-    seat: oneshot::Sender<Seat>,
+    trial_slot: oneshot::Sender<TrialSlot>,
 }
 
-impl Seat {
+impl TrialSlot {
     /// Waits for a trial. It is cancel safe.
     pub async fn take(system: &System, Suspicion { deaths, window }: Suspicion) -> Self {
         let _may_exist = system.set_host(Arc::<Line>::default());
@@ -54,12 +54,12 @@ impl Seat {
         if deaths < ALONE_AFTER {
             return line.admit_at_once();
         }
-        let (seat, seated) = oneshot::channel();
-        if line.join(deaths, Suspect { window, since: Instant::now(), seat }) {
+        let (trial_slot, admitted) = oneshot::channel();
+        if line.join(deaths, Suspect { window, since: Instant::now(), trial_slot }) {
             system.tasks("the workflow layer").spawn(async move { line.serve().await });
         }
-        match seated.await {
-            Ok(seat) => seat,
+        match admitted.await {
+            Ok(trial_slot) => trial_slot,
             // The runtime is ending.
             Err(_) => std::future::pending().await,
         }
@@ -78,21 +78,22 @@ impl Seat {
 }
 
 impl Line {
-    fn admit_at_once(&self) -> Seat {
+    fn admit_at_once(&self) -> TrialSlot {
         let unordered = &mut locked(&self.state).unordered;
         if unordered.len().is_power_of_two() {
-            unordered.retain(|(_, seat)| !seat.is_closed());
+            unordered.retain(|(_, trial_slot)| !trial_slot.is_closed());
         }
-        let (seat, round) = oneshot::channel();
-        unordered.push((Instant::now(), seat));
-        Seat { is_alone: false, round }
+        let (trial_slot, round) = oneshot::channel();
+        unordered.push((Instant::now(), trial_slot));
+        TrialSlot { is_alone: false, round }
     }
 
     /// Waits until those that were admitted at once have ended, or have run for this long.
     async fn outwait_unordered(&self, time: Duration) {
         let began = Instant::now();
-        let is_young =
-            |(since, seat): &(Instant, oneshot::Sender<()>)| since.elapsed() < time && !seat.is_closed();
+        let is_young = |(since, trial_slot): &(Instant, oneshot::Sender<()>)| {
+            since.elapsed() < time && !trial_slot.is_closed()
+        };
         while began.elapsed() < time && locked(&self.state).unordered.iter().any(is_young) {
             tokio::time::sleep(RECESS).await;
         }
@@ -118,7 +119,7 @@ impl Line {
 
     fn next_round(&self, last_size: usize) -> Option<Vec<Suspect>> {
         let State { waiting, is_served, .. } = &mut *locked(&self.state);
-        waiting.retain(|_, suspect| !suspect.seat.is_closed());
+        waiting.retain(|_, suspect| !suspect.trial_slot.is_closed());
         *is_served = !waiting.is_empty();
         let (most, _) = *waiting.keys().next()?;
         let is_slow = waiting.values().any(|suspect| suspect.since.elapsed() >= PATIENCE);
@@ -132,21 +133,21 @@ impl Line {
         let is_alone = round.len() == 1;
         let window = round.iter().map(|suspect| suspect.window).max().unwrap_or_default();
         self.outwait_unordered(window.min(PATIENCE)).await;
-        let mut seats = Vec::new();
+        let mut trial_slots = Vec::new();
         for suspect in round {
-            let (seat, round) = oneshot::channel();
-            let _may_have_left = suspect.seat.send(Seat { is_alone, round });
-            seats.push(seat);
+            let (trial_slot, round) = oneshot::channel();
+            let _may_have_left = suspect.trial_slot.send(TrialSlot { is_alone, round });
+            trial_slots.push(trial_slot);
         }
         let ended = async {
-            for seat in &mut seats {
-                seat.closed().await;
+            for trial_slot in &mut trial_slots {
+                trial_slot.closed().await;
             }
         };
         if tokio::time::timeout(window, ended).await.is_ok() {
             return;
         }
-        drop(seats);
+        drop(trial_slots);
         tokio::time::sleep(RECESS).await;
     }
 }

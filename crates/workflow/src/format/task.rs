@@ -58,10 +58,11 @@ pub struct Offer {
 
 /// From a worker to a queue. It is the worker's heartbeat, and writes nothing unless it causes a grant.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Poll {
+#[serde(rename = "Poll")]
+pub(crate) struct Heartbeat {
     /// Random, and new at each start.
     pub(crate) worker: u64,
-    /// Where it takes [`News`] between two polls.
+    /// Where it takes [`News`] between two heartbeats.
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) load: Load,
@@ -90,7 +91,7 @@ pub enum WorkerPhase {
     Working,
     /// It only finishes its tasks.
     Draining,
-    /// It has no task, and polls no more.
+    /// It has no task, and sends no more heartbeats.
     Stopped,
 }
 
@@ -296,11 +297,11 @@ impl Assignment {
     }
 }
 
-impl Wire for Poll {
+impl Wire for Heartbeat {
     const TAG: &'static str = "workflow.poll";
 }
 
-impl Request for Poll {
+impl Request for Heartbeat {
     type Reply = Result<News, Error>;
 }
 
@@ -356,9 +357,9 @@ impl Wire for WorkerGone {
     const TAG: &'static str = "workflow.worker_gone";
 }
 
-/// A worker polls this often.
-pub const POLL_PERIOD: Duration = Duration::from_secs(2);
-/// The most tickets of one kind that a worker holds. The reply to a poll may repeat all of them.
+/// A worker sends a heartbeat this often.
+pub const HEARTBEAT_PERIOD: Duration = Duration::from_secs(2);
+/// The most tickets of one kind that a worker holds. The reply to a heartbeat may repeat all of them.
 pub const SLOTS_MAX: u32 = 512;
 /// Each run stores the names of its workers.
 pub(crate) const WORKER_NAME_BYTES_MAX: usize = 64;

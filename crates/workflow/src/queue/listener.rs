@@ -1,4 +1,4 @@
-//! The gen_server of a worker that takes a queue's news between two polls. It only saves time: the next poll repeats what is lost.
+//! The gen_server of a worker that takes a queue's news between two heartbeats. It only saves time: the next heartbeat repeats what is lost.
 //!
 //! A long poll would need none, but a durable key writes a receipt for each reply that it defers.
 

@@ -55,7 +55,8 @@ pub(crate) struct WantWorkerWith(pub(crate) Want, pub(crate) Needs);
 
 /// A worker runs the attempt of this ticket, which the queue may have taken from it.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Reinstate {
+#[serde(rename = "Reinstate")]
+pub(crate) struct RestoreLease {
     pub(crate) want: Want,
     pub(crate) lost_after: Option<Duration>,
 }
@@ -119,7 +120,7 @@ impl Wire for WantWorkerWith {
     const TAG: &'static str = "workflow.want_worker_with";
 }
 
-impl Wire for Reinstate {
+impl Wire for RestoreLease {
     const TAG: &'static str = "workflow.reinstate";
 }
 

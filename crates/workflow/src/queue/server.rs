@@ -16,11 +16,13 @@ use serde::{Deserialize, Serialize};
 
 use self::workers::{TaskStage, Workers};
 use super::limits::{Limits, Meter};
-use super::{Explain, Grant, Operate, Recall, Reinstate, Release, Settle, Want, WantWorker, WantWorkerWith};
+use super::{
+    Explain, Grant, Operate, Recall, Release, RestoreLease, Settle, Want, WantWorker, WantWorkerWith,
+};
 use crate::format::fleet::Needs;
 use crate::format::journal::since_1970_ms;
 use crate::format::mark::is_default;
-use crate::format::task::Poll;
+use crate::format::task::Heartbeat;
 use crate::format::ticket::Ticket;
 use crate::server::Server;
 
@@ -158,7 +160,7 @@ impl QueueServer {
         self.clock.advance(cx);
         if !std::mem::replace(&mut self.is_watched, true) {
             cx.remind_after_loss(LOST, Alarm::Lost);
-            // The polls of workers make an audit unnecessary.
+            // The heartbeats of workers make an audit unnecessary.
             if self.workers.is_none() {
                 cx.remind(AUDIT, AUDIT_PAUSE, Alarm::Audit(0));
             }
@@ -446,8 +448,8 @@ impl GenServer for QueueServer {
 
     fn routes(routes: &mut Routes<Self>) {
         routes.call::<Operate>().cast::<Want>().cast::<Release>().cast::<Alarm>();
-        routes.call::<Poll>().cast::<WantWorker>().cast::<Recall>();
-        routes.call::<Explain>().cast::<WantWorkerWith>().cast::<Reinstate>().cast::<Settle>();
+        routes.call::<Heartbeat>().cast::<WantWorker>().cast::<Recall>();
+        routes.call::<Explain>().cast::<WantWorkerWith>().cast::<RestoreLease>().cast::<Settle>();
     }
 }
 

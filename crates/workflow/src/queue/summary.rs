@@ -102,7 +102,7 @@ pub struct WorkerSummary {
     pub overdue: u32,
     /// Whether it takes no further tasks.
     pub is_draining: bool,
-    /// About how many milliseconds ago it last polled.
+    /// About how many milliseconds ago it sent its last heartbeat.
     pub silent_ms: u64,
     /// How many of its attempts have succeeded, since the queue's leader has known it.
     pub succeeded: u64,

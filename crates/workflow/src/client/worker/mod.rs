@@ -1,6 +1,6 @@
 //! The calls of a worker, and the parts that it shares with steps. They are for the crates `clusterluck-worker` and `clusterluck-http` only.
 
-mod tickets;
+mod leases;
 
 use std::any::type_name;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use values::cbor::Form;
 
-pub use self::tickets::{Stage, Tickets};
+pub use self::leases::{Leases, Stage};
 pub use crate::execution::activity::{Activity, STOPS_WITHIN, timed_out, withdrawn};
 pub use crate::execution::blocking::on_thread;
 pub use crate::execution::emitter::{Emitted, Emitter};
 pub use crate::execution::failure_log::FailureLog;
 pub use crate::execution::polling::{locked, text_of};
 pub use crate::execution::runtime::isolated;
-pub use crate::execution::trials::Seat;
+pub use crate::execution::trials::TrialSlot;
 pub use crate::format::deaths::Suspicion;
 use crate::format::deaths::{Process, Trial};
 use crate::format::error::Error;
@@ -26,10 +26,11 @@ use crate::format::failure::{Failure, shortened};
 pub use crate::format::outline::Outline;
 use crate::format::payload::{BYTES_MAX, Payload, STEP_BYTES_MAX};
 pub use crate::format::task::{
-    Assignment, Demand, Details, Load, News, Offer, POLL_PERIOD, Permission, SLOTS_MAX, Update, WorkerPhase,
+    Assignment, Demand, Details, HEARTBEAT_PERIOD, Load, News, Offer, Permission, SLOTS_MAX, Update,
+    WorkerPhase,
 };
 use crate::format::task::{
-    BeginAttempt, BeginTask, FinishTask, Poll, ReadTaskValue, TASK_PREFIX, TaskOutcome, TaskValue,
+    BeginAttempt, BeginTask, FinishTask, Heartbeat, ReadTaskValue, TASK_PREFIX, TaskOutcome, TaskValue,
     UpdateTask, WORKER_NAME_BYTES_MAX,
 };
 use crate::queue::{self, Listener, QueueServer};
@@ -70,7 +71,7 @@ impl Link {
         &self.store
     }
 
-    /// Passes on what the queue sends between two polls, until `stopped` or the end of the node or client. Then it drops the guard.
+    /// Passes on what the queue sends between two heartbeats, until `stopped` or the end of the node or client. Then it drops the guard.
     pub fn listen(
         &self,
         receive: impl Fn(News) + Send + 'static,
@@ -81,10 +82,14 @@ impl Link {
     }
 
     /// Shows that the worker lives.
-    pub async fn poll(&self, load: Load) -> Result<News, Error> {
-        let poll =
-            Poll { worker: self.id, node: self.store.system().node().clone(), name: self.name.clone(), load };
-        self.queue.call(poll).timeout(POLL_TIMEOUT).await?
+    pub async fn heartbeat(&self, load: Load) -> Result<News, Error> {
+        let heartbeat = Heartbeat {
+            worker: self.id,
+            node: self.store.system().node().clone(),
+            name: self.name.clone(),
+            load,
+        };
+        self.queue.call(heartbeat).timeout(HEARTBEAT_TIMEOUT).await?
     }
 
     /// A new claim for [`begin`](Self::begin).
@@ -94,8 +99,13 @@ impl Link {
     }
 
     /// Asks for the input. A repetition has the same `claim`.
-    pub async fn begin(&self, offer: &Offer, claim: u64, seat: Option<&Seat>) -> Result<Permission, Error> {
-        self.begin_as(offer, claim, seat.map(|seat| seat.trial(self.id))).await
+    pub async fn begin(
+        &self,
+        offer: &Offer,
+        claim: u64,
+        trial_slot: Option<&TrialSlot>,
+    ) -> Result<Permission, Error> {
+        self.begin_as(offer, claim, trial_slot.map(|trial_slot| trial_slot.trial(self.id))).await
     }
 
     /// Like [`begin`](Self::begin), for a caller that orders the trials of its worker itself.
@@ -288,5 +298,5 @@ fn fitting(offer: &Offer, values: &[Payload]) -> usize {
 }
 
 const ROW_BYTES: usize = 64;
-/// Two polls in a row may be lost before the queue gives the worker up.
-const POLL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Two heartbeats in a row may be lost before the queue gives the worker up.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);

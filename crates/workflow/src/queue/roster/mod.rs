@@ -1,6 +1,6 @@
 //! The workers of one kind of tasks, and which of them gets a ticket. Only the queue's leader knows them, so that a heartbeat costs no write.
 //!
-//! It counts ticks, and reads no clock. A leader that was suspended has not heard the polls either.
+//! It counts ticks, and reads no clock. A leader that was suspended has not heard the heartbeats either.
 
 mod worker;
 
@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use netkernel::{NodeId, host};
 
-use self::worker::{POLLS_WITHIN, Worker};
+use self::worker::{HEARTBEAT_WITHIN, Worker};
 use super::TaskSummary;
 use crate::format::error::Error;
 use crate::format::failure::shortened;
 use crate::format::fleet::{Evidence, Needs, WorkerRef};
-use crate::format::task::{Poll, SLOTS_MAX, WORKER_NAME_BYTES_MAX};
+use crate::format::task::{Heartbeat, SLOTS_MAX, WORKER_NAME_BYTES_MAX};
 
 #[derive(Default)]
 pub(super) struct Roster {
     workers: BTreeMap<u64, Worker>,
-    /// The worker of each ticket that is held. A reinstated ticket is its own worker until a poll lists it.
+    /// The worker of each ticket that is held. A restored lease is its own worker until a heartbeat lists it.
     holders: BTreeMap<u64, u64>,
     recalled: BTreeSet<u64>,
     /// Their workers have just gone, but their tasks wait longer than that.
@@ -49,20 +49,20 @@ struct Candidate<'a> {
 }
 
 impl Roster {
-    pub(super) fn poll(&mut self, mut poll: Poll) -> Result<Differences, Error> {
-        let id = poll.worker;
+    pub(super) fn heartbeat(&mut self, mut heartbeat: Heartbeat) -> Result<Differences, Error> {
+        let id = heartbeat.worker;
         if self.workers.len() >= WORKERS_MAX && !self.workers.contains_key(&id) {
             return Err(Error::invalid(format_args!("the task has {WORKERS_MAX} workers already")));
         }
-        let listed = BTreeSet::from_iter(std::mem::take(&mut poll.load.tickets));
-        poll.name = shortened(&poll.name, WORKER_NAME_BYTES_MAX);
-        poll.load.slots = poll.load.slots.min(SLOTS_MAX);
+        let listed = BTreeSet::from_iter(std::mem::take(&mut heartbeat.load.tickets));
+        heartbeat.name = shortened(&heartbeat.name, WORKER_NAME_BYTES_MAX);
+        heartbeat.load.slots = heartbeat.load.slots.min(SLOTS_MAX);
         for &ticket in &listed {
-            self.claim_reinstated(id, ticket);
+            self.adopt_restored(id, ticket);
         }
-        let movable = poll.load.awaiting_trial.filter(|ticket| self.has_better_worker(id, *ticket));
+        let movable = heartbeat.load.awaiting_trial.filter(|ticket| self.has_better_worker(id, *ticket));
         let worker = self.workers.entry(id).or_default();
-        worker.last_poll = Some(poll);
+        worker.last_heartbeat = Some(heartbeat);
         worker.silent_ticks = 0;
         let is_excluded = worker.names().any(|name| self.excluded.contains(name));
         worker.is_excluded = is_excluded;
@@ -78,7 +78,7 @@ impl Roster {
         })
     }
 
-    fn claim_reinstated(&mut self, worker: u64, ticket: u64) {
+    fn adopt_restored(&mut self, worker: u64, ticket: u64) {
         if self.holders.get(&ticket) == Some(&ticket)
             && let Some(needs) =
                 self.workers.get_mut(&ticket).and_then(|unknown| unknown.tickets.remove(&ticket))
@@ -108,7 +108,7 @@ impl Roster {
         // A new leader has yet to hear from the other workers.
         let is_risky = (best.has_failed_it || best.has_died_of_it)
             && (needs.is_decisive || needs.attempts_left == Some(1));
-        (!is_risky || self.ticks >= POLLS_WITHIN).then_some(best.id)
+        (!is_risky || self.ticks >= HEARTBEAT_WITHIN).then_some(best.id)
     }
 
     /// The workers for which a ticket waits, even if others are free.
@@ -179,9 +179,9 @@ impl Roster {
     }
 
     /// Gives a ticket back to the worker that lists it, and returns the id of that.
-    pub(super) fn reinstate(&mut self, ticket: u64, needs: Needs) -> u64 {
+    pub(super) fn restore_lease(&mut self, ticket: u64, needs: Needs) -> u64 {
         let lists_it =
-            |worker: &Worker| worker.silent_ticks <= POLLS_WITHIN && worker.unleased.contains(&ticket);
+            |worker: &Worker| worker.silent_ticks <= HEARTBEAT_WITHIN && worker.unleased.contains(&ticket);
         let id = self.workers.iter().find(|(_, worker)| lists_it(worker)).map_or(ticket, |(id, _)| *id);
         self.hold(id, ticket, needs);
         id
@@ -264,7 +264,7 @@ impl Roster {
     }
 
     pub(super) fn node_of(&self, worker: u64) -> Option<&NodeId> {
-        Some(&self.workers.get(&worker)?.last_poll.as_ref()?.node)
+        Some(&self.workers.get(&worker)?.last_heartbeat.as_ref()?.node)
     }
 
     /// A [`TICK`] has passed.

@@ -7,18 +7,18 @@ use super::TICK;
 use crate::format::deaths::{Machine, machine_name};
 use crate::format::fleet::{Needs, WorkerRef};
 use crate::format::journal::milliseconds;
-use crate::format::task::{Poll, WorkerPhase};
+use crate::format::task::{Heartbeat, WorkerPhase};
 use crate::queue::WorkerSummary;
 
 #[derive(Default)]
 pub(super) struct Worker {
     /// `None` until it has reached this leader.
-    pub(super) last_poll: Option<Poll>,
+    pub(super) last_heartbeat: Option<Heartbeat>,
     pub(super) silent_ticks: u32,
     pub(super) tickets: BTreeMap<u64, Needs>,
     /// It has these too, although the queue has taken them away. Each takes a slot.
     pub(super) unleased: BTreeSet<u64>,
-    /// Since its last poll. The next may be on its way, and still list them.
+    /// Since its last heartbeat. The next may be on its way, and still list them.
     pub(super) released: BTreeSet<u64>,
     /// The number of its last grant, so that idle workers take turns.
     pub(super) last_grant: u64,
@@ -61,7 +61,7 @@ impl Health {
 
 impl Worker {
     pub(super) fn name(&self) -> Option<&str> {
-        Some(&self.last_poll.as_ref()?.name)
+        Some(&self.last_heartbeat.as_ref()?.name)
     }
 
     /// Its own name, and that of its machine.
@@ -70,7 +70,7 @@ impl Worker {
     }
 
     pub(super) fn reference(&self) -> Option<WorkerRef> {
-        self.last_poll.as_ref().map(|poll| WorkerRef::new(poll.worker, &poll.name))
+        self.last_heartbeat.as_ref().map(|heartbeat| WorkerRef::new(heartbeat.worker, &heartbeat.name))
     }
 
     pub(super) fn is_on_any(&self, machines: &[Machine]) -> bool {
@@ -93,10 +93,10 @@ impl Worker {
     }
 
     fn is_lost_after(&self, silence: Option<Duration>) -> bool {
-        let least = match &self.last_poll {
-            Some(poll) if poll.load.phase == WorkerPhase::Stopped => return true,
+        let least = match &self.last_heartbeat {
+            Some(heartbeat) if heartbeat.load.phase == WorkerPhase::Stopped => return true,
             Some(_) => LOST_AFTER_MIN,
-            None => FIRST_POLL_WITHIN,
+            None => FIRST_HEARTBEAT_WITHIN,
         };
         TICK * self.silent_ticks > silence.unwrap_or(LOST_AFTER).max(least)
     }
@@ -104,14 +104,20 @@ impl Worker {
     pub(super) fn takes_tasks(&self) -> bool {
         !self.is_excluded
             && !self.is_gone()
-            && self.last_poll.as_ref().is_some_and(|poll| poll.load.phase == WorkerPhase::Working)
+            && self
+                .last_heartbeat
+                .as_ref()
+                .is_some_and(|heartbeat| heartbeat.load.phase == WorkerPhase::Working)
     }
 
     /// Whether a task may count on it, now or when a slot is free.
     pub(super) fn is_available(&self) -> bool {
         self.takes_tasks()
-            && self.silent_ticks <= POLLS_WITHIN
-            && self.last_poll.as_ref().is_some_and(|poll| poll.load.overdue < poll.load.slots)
+            && self.silent_ticks <= HEARTBEAT_WITHIN
+            && self
+                .last_heartbeat
+                .as_ref()
+                .is_some_and(|heartbeat| heartbeat.load.overdue < heartbeat.load.slots)
     }
 
     /// `has_probation`: the kind has a worker that is no suspect.
@@ -119,11 +125,14 @@ impl Worker {
         let is_throttled = has_probation && self.health.is_suspect() && !self.tickets.is_empty();
         self.is_available()
             && !is_throttled
-            && self.last_poll.as_ref().is_some_and(|poll| self.used_slots() < poll.load.slots as usize)
+            && self
+                .last_heartbeat
+                .as_ref()
+                .is_some_and(|heartbeat| self.used_slots() < heartbeat.load.slots as usize)
     }
 
     pub(super) fn summary(&self, has_probation: bool) -> Option<WorkerSummary> {
-        let Poll { name, load, .. } = self.last_poll.as_ref().filter(|_| !self.is_gone())?;
+        let Heartbeat { name, load, .. } = self.last_heartbeat.as_ref().filter(|_| !self.is_gone())?;
         Some(WorkerSummary {
             name: name.clone(),
             slots: load.slots,
@@ -139,12 +148,12 @@ impl Worker {
     }
 }
 
-/// In ticks. After that it has missed a poll, and further tasks would only wait for its loss.
-pub(super) const POLLS_WITHIN: u32 = 3;
+/// In ticks. After that it has missed a heartbeat, and further tasks would only wait for its loss.
+pub(super) const HEARTBEAT_WITHIN: u32 = 3;
 const LOST_AFTER: Duration = Duration::from_secs(10);
-/// One poll may time out.
+/// One heartbeat may time out.
 const LOST_AFTER_MIN: Duration = Duration::from_secs(5);
 /// After an outage a worker must first connect again, and find the leader.
-const FIRST_POLL_WITHIN: Duration = Duration::from_secs(30);
+const FIRST_HEARTBEAT_WITHIN: Duration = Duration::from_secs(30);
 /// In tasks. Fewer may be bad luck.
 const SUSPECT_AFTER: u64 = 3;

@@ -2,7 +2,7 @@
 //!
 //! It grants nothing. It keeps count of the tickets and keeps an operator's limits, because a rollback may bring the queue back.
 //! Once no member declares the queue, it has the waiting runs replay, so that they ask the queue of their own build.
-//! It takes no polls, so the tasks that run count as lost then.
+//! It takes no heartbeats, so the tasks that run count as lost then.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{AUDIT, Alarm, Claimant, DUE, LOST, QueueServer, ROWS_AT_ONCE};
 use crate::format::fleet::Needs;
 use crate::format::wire::Control;
-use crate::queue::{QUEUE_PREFIX, Recall, Reinstate, Release, Settle, Want, WantWorker, WantWorkerWith};
+use crate::queue::{QUEUE_PREFIX, Recall, Release, RestoreLease, Settle, Want, WantWorker, WantWorkerWith};
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -87,7 +87,7 @@ impl Wire for Retired {
 impl GenServer for Retired {
     fn routes(routes: &mut Routes<Self>) {
         routes.cast::<Want>().cast::<Release>().cast::<Alarm>().cast::<WantWorker>().cast::<Recall>();
-        routes.cast::<WantWorkerWith>().cast::<Reinstate>().cast::<Settle>();
+        routes.cast::<WantWorkerWith>().cast::<RestoreLease>().cast::<Settle>();
     }
 }
 
@@ -111,9 +111,9 @@ impl HandleCast<WantWorkerWith> for Retired {
     }
 }
 
-impl HandleCast<Reinstate> for Retired {
-    async fn cast(&mut self, reinstate: Reinstate, cx: &mut Cx<Self>) -> Outcome {
-        self.0.reinstate(reinstate).await;
+impl HandleCast<RestoreLease> for Retired {
+    async fn cast(&mut self, restore: RestoreLease, cx: &mut Cx<Self>) -> Outcome {
+        self.0.restore_lease(restore).await;
         self.watch(CHECK_PAUSE, cx)
     }
 }

@@ -19,7 +19,7 @@ impl QueueServer {
         found
     }
 
-    /// Reads some pages of all tickets. The next turn or poll continues at the cursor, which is `None` after the last.
+    /// Reads some pages of all tickets. The next turn or heartbeat continues at the cursor, which is `None` after the last.
     async fn search(&self, cursor: &mut Option<Line>) -> Option<Claimant> {
         for _ in 0..PAGES_MAX {
             let page = match cursor.take() {

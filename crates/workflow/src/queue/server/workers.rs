@@ -1,4 +1,4 @@
-//! What the queue of a kind of tasks does beyond any other: it takes polls, grants tickets to workers, and reports their loss.
+//! What the queue of a kind of tasks does beyond any other: it takes heartbeats, grants tickets to workers, and reports their loss.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ use super::{Claimant, Line, QueueServer, ROWS_AT_ONCE, SHOWN_MAX};
 use crate::format::error::Error;
 use crate::format::fleet::Needs;
 use crate::format::journal::{milliseconds, since_1970_ms};
-use crate::format::task::{News, Offer, Poll, WorkerGone, WorkerSilent};
+use crate::format::task::{Heartbeat, News, Offer, WorkerGone, WorkerSilent};
 use crate::queue::listener::Listener;
 use crate::queue::roster::{Differences, Roster, TICK};
-use crate::queue::{Recall, Reinstate, Settle, TaskSummary, Want, WantWorker, WantWorkerWith};
+use crate::queue::{Recall, RestoreLease, Settle, TaskSummary, Want, WantWorker, WantWorkerWith};
 use crate::server::ResultType;
 
 /// Where the ticket of a task stands.
@@ -95,7 +95,7 @@ impl QueueServer {
     }
 
     /// Counts a running attempt again, whatever the limits. A stand-in takes it too.
-    pub(super) async fn reinstate(&mut self, Reinstate { want, lost_after }: Reinstate) {
+    pub(super) async fn restore_lease(&mut self, RestoreLease { want, lost_after }: RestoreLease) {
         let ticket = want.ticket.id;
         if self.holders.contains_key(&ticket).await {
             return;
@@ -106,7 +106,7 @@ impl QueueServer {
         let worker = self
             .workers
             .as_mut()
-            .map_or(ticket, |workers| workers.roster.reinstate(ticket, holder.needs.clone()));
+            .map_or(ticket, |workers| workers.roster.restore_lease(ticket, holder.needs.clone()));
         holder.task = Some(TaskStage::Granted(worker));
         holder.is_reinstated = true;
         let name = holder.ticket.tenant.clone();
@@ -181,13 +181,13 @@ impl QueueServer {
         })
     }
 
-    async fn poll(&mut self, poll: Poll, cx: &mut Cx<Self>) -> Result<News, Error> {
+    async fn heartbeat(&mut self, heartbeat: Heartbeat, cx: &mut Cx<Self>) -> Result<News, Error> {
         let workers = self.workers.as_mut().ok_or_else(no_tasks)?;
         if cx.is_read_only() {
             return Err(Error::invalid("the store is restored for reading only"));
         }
         let had_free_slot = workers.roster.has_free_slot();
-        let Differences { unlisted, doubted } = workers.roster.poll(poll)?;
+        let Differences { unlisted, doubted } = workers.roster.heartbeat(heartbeat)?;
         workers.keep_ticking(cx);
         let has_new_slot = !had_free_slot && workers.roster.has_free_slot();
         // A task may have waited for this worker, or for one that has gone since.
@@ -252,7 +252,7 @@ impl Workers {
         cx.spawn(async move {
             if committed.await {
                 for (listener, news) in messages {
-                    let _its_next_poll_repeats_them = listener.try_cast(news);
+                    let _its_next_heartbeat_repeats_them = listener.try_cast(news);
                 }
             }
         });
@@ -296,10 +296,10 @@ impl HandleCast<WantWorkerWith> for QueueServer {
     }
 }
 
-impl HandleCast<Reinstate> for QueueServer {
-    async fn cast(&mut self, reinstate: Reinstate, cx: &mut Cx<Self>) -> Outcome {
+impl HandleCast<RestoreLease> for QueueServer {
+    async fn cast(&mut self, restore: RestoreLease, cx: &mut Cx<Self>) -> Outcome {
         self.begin_turn(cx);
-        self.reinstate(reinstate).await;
+        self.restore_lease(restore).await;
         if let Some(workers) = &mut self.workers {
             workers.keep_ticking(cx);
         }
@@ -336,9 +336,14 @@ impl HandleCast<Sweep> for QueueServer {
     }
 }
 
-impl HandleCall<Poll> for QueueServer {
-    async fn call(&mut self, poll: Poll, reply: ReplyTo<Result<News, Error>>, cx: &mut Cx<Self>) -> Outcome {
-        reply.send(self.poll(poll, cx).await)
+impl HandleCall<Heartbeat> for QueueServer {
+    async fn call(
+        &mut self,
+        heartbeat: Heartbeat,
+        reply: ReplyTo<Result<News, Error>>,
+        cx: &mut Cx<Self>,
+    ) -> Outcome {
+        reply.send(self.heartbeat(heartbeat, cx).await)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The tickets of one worker: which of them may begin, and what its heartbeat says.
 //!
-//! A worker in Rust or Python keeps this state in memory. For one over HTTP, a node builds it from the tokens of each poll.
+//! A worker in Rust or Python keeps this state in memory. For one over HTTP, a node builds it from the tokens of each heartbeat.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,7 +11,7 @@ use crate::format::task::{Load, Offer, WorkerPhase};
 ///
 /// `T` is what the owner keeps for each.
 #[derive(Debug)]
-pub struct Tickets<T> {
+pub struct Leases<T> {
     slots: u32,
     held: BTreeMap<u64, Held<T>>,
 }
@@ -20,8 +20,8 @@ pub struct Tickets<T> {
 struct Held<T> {
     offer: Offer,
     stage: Stage,
-    /// How many polls have succeeded during this stage.
-    polls: u32,
+    /// How many heartbeats have succeeded during this stage.
+    heartbeats: u32,
     data: T,
 }
 
@@ -40,7 +40,7 @@ pub enum Stage {
     Reporting,
 }
 
-impl<T> Tickets<T> {
+impl<T> Leases<T> {
     /// Those of a worker that has none yet.
     #[must_use]
     pub fn new(slots: u32) -> Self {
@@ -50,7 +50,7 @@ impl<T> Tickets<T> {
     /// Returns false if it has this ticket already. The queue repeats its offers.
     pub fn add(&mut self, offer: Offer, stage: Stage, data: T) -> bool {
         let Entry::Vacant(vacant) = self.held.entry(offer.ticket()) else { return false };
-        vacant.insert(Held { offer, stage, polls: 0, data });
+        vacant.insert(Held { offer, stage, heartbeats: 0, data });
         true
     }
 
@@ -58,7 +58,7 @@ impl<T> Tickets<T> {
     pub fn enter(&mut self, ticket: u64, stage: Stage) {
         if let Some(held) = self.held.get_mut(&ticket).filter(|held| held.stage != stage) {
             held.stage = stage;
-            held.polls = 0;
+            held.heartbeats = 0;
         }
     }
 
@@ -86,10 +86,10 @@ impl<T> Tickets<T> {
         self.held.values().map(|held| &held.data)
     }
 
-    /// The queue has answered a poll.
-    pub fn count_poll(&mut self) {
+    /// The queue has answered a heartbeat.
+    pub fn count_heartbeat(&mut self) {
         for held in self.held.values_mut() {
-            held.polls = held.polls.saturating_add(1);
+            held.heartbeats = held.heartbeats.saturating_add(1);
         }
     }
 
@@ -99,13 +99,15 @@ impl<T> Tickets<T> {
         self.held.get(&ticket).is_some_and(Held::is_stalled)
     }
 
-    /// For the next poll. A stalled ticket needs no slot, or one shard without a quorum would fill all workers.
+    /// For the next heartbeat. A stalled ticket needs no slot, or one shard without a quorum would fill all workers.
     #[must_use]
     pub fn load(&self, is_draining: bool) -> Load {
         let count =
             |holds: fn(&Held<T>) -> bool| self.held.values().map(|held| u32::from(holds(held))).sum::<u32>();
-        let waiting =
-            self.held.values().find(|held| held.stage == Stage::Waiting && held.polls >= SEATED_WITHIN);
+        let waiting = self
+            .held
+            .values()
+            .find(|held| held.stage == Stage::Waiting && held.heartbeats >= TRIAL_BEGINS_WITHIN);
         Load {
             tickets: self.held.keys().copied().collect(),
             slots: self.slots + count(Held::is_stalled),
@@ -122,11 +124,11 @@ impl<T> Tickets<T> {
 
 impl<T> Held<T> {
     fn is_stalled(&self) -> bool {
-        matches!(self.stage, Stage::Asking | Stage::Reporting) && self.polls >= STALLED_AFTER
+        matches!(self.stage, Stage::Asking | Stage::Reporting) && self.heartbeats >= STALLED_AFTER
     }
 }
 
-/// In polls. An election is over long before.
+/// In heartbeats. An election is over long before.
 const STALLED_AFTER: u32 = 5;
-/// In polls. The first in the line has begun by then.
-const SEATED_WITHIN: u32 = 2;
+/// In heartbeats. The first in the line has begun by then.
+const TRIAL_BEGINS_WITHIN: u32 = 2;
