@@ -86,8 +86,10 @@ fn check_durable(file: &File, (path, text): (&str, &str), breaches: &mut Vec<Bre
     for (number, line) in (1..).zip(text.lines()) {
         let code = line.split("//").next().unwrap_or_default();
         let extends_leader = code == "impl Leader {" || (code == "impl State {" && !has_own_state);
-        if module == "books" && code.split(".await").skip(1).any(|rest| first_name(rest).is_empty()) {
-            breaches.push(file.breach(number, "a book does not wait: move this into its feature's task"));
+        let awaits = code.split(".await").skip(1).any(|rest| first_name(rest).is_empty());
+        if module == "books" && (awaits || code.contains("spawn(") || code.contains(".submit")) {
+            let advice = "a book does not wait, spawn or submit: move this into its feature's task";
+            breaches.push(file.breach(number, advice));
         } else if module != "leader" && extends_leader {
             breaches
                 .push(file.breach(number, "a lower module could call these methods: make them functions"));
@@ -181,6 +183,8 @@ mod tests {
             ("effects.rs", "use crate::leader::Leader;", 1),
             ("books/locks.rs", "#[cfg(test)]\nmod tests {\n    use crate::serving::testing;\n}", 0),
             ("books/locks.rs", "async fn wait() { free().await }", 1),
+            ("books/locks.rs", "fn free() { gate.submit(writes) }", 1),
+            ("books/locks.rs", "fn free() { tokio::spawn(task) }", 1),
             ("books/locks.rs", "fn is_read() -> bool { flush.awaits(key) }", 0),
             ("serving/mod.rs", "impl Leader {\n}", 1),
             ("leader/rows.rs", "impl Leader {\n}", 0),

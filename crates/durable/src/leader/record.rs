@@ -133,8 +133,11 @@ impl Planned<'_> {
         (writes, releases): (&mut Vec<Write>, &mut Vec<Release>),
     ) {
         let Self { key, record, outgoing, emitted, indexed } = self;
+        // No `..`, so that a new part cannot be forgotten. `outgoing` and `emitted` were planned from the messages and the events.
+        let TurnRecord { writes: _, fate, items: _, messages: _, events: _, unlimited: _, direct: _ } =
+            &record;
         let keys = &mut state.gate.counters.keys;
-        match record.fate {
+        match *fate {
             StateFate::Written { is_new, .. } => *keys += u64::from(is_new),
             StateFate::Deleted => *keys = keys.saturating_sub(1),
             StateFate::Unchanged => {}
@@ -157,7 +160,7 @@ impl Planned<'_> {
 impl Plan {
     /// Updates the timers and the inboxes, and returns its writes. Submit them under the same lock.
     pub(crate) fn apply(self, state: &mut State, key: &Key) -> Vec<Write> {
-        let Self { mut writes, earliest_ms, latest_set_ms, dequeued, shared, .. } = self;
+        let Self { mut writes, due_times: _, earliest_ms, latest_set_ms, dequeued, shared } = self;
         earliest_ms.into_iter().for_each(|due_ms| state.timers.expect_due(due_ms));
         dequeued.into_iter().chain(shared).for_each(|bytes| state.inboxes.dequeue(key, bytes));
         writes.extend(latest_set_ms.and_then(|set_ms| state.timers.corrections.counted_from(set_ms)));

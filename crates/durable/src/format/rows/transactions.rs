@@ -96,7 +96,7 @@ pub(crate) fn parse_decision(row: &[u8]) -> Option<u64> {
 }
 
 impl TurnRecord {
-    /// Whether it writes the state, a collection or an index.
+    /// Whether it writes the state, a collection or an index. Reminders, messages and events do not count.
     pub(crate) fn changes_rows(&self) -> bool {
         !self.writes.is_empty() || !matches!(self.fate, StateFate::Unchanged)
     }
