@@ -17,7 +17,7 @@ use crate::format::task::{FinishTask, Offer, TaskOutcome};
 use crate::server::stopping::StoppingAttempts;
 
 /// It is not stored, but follows from where the run has the lease.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     /// No worker has begun it.
     Queued,
@@ -149,6 +149,9 @@ fn after_outcome(stage: Stage, finish: &FinishTask) -> Vec<Action<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::deaths::Deaths;
+    use crate::format::fleet::SilentAttempt;
+    use crate::format::pending::Runner;
     use crate::format::ticket::Ticket;
 
     const LOST: Stage = Stage::Lost { is_unreported: true };
@@ -175,6 +178,32 @@ mod tests {
     fn actions(event: Event<'_>) -> [String; 6] {
         let name = |action: &Action<'_>| format!("{action:?}").split('(').next().unwrap().to_owned();
         STAGES.map(|stage| Vec::from_iter(step(stage, event).iter().map(name)).join(" "))
+    }
+
+    #[test]
+    fn the_stage_follows_from_what_the_run_stores() {
+        let ticket = finish(TaskOutcome::Returned).offer.ticket;
+        let task = r#"{"nth": 0, "sort": "step", "began_ms": 0, "failures": 0, "has_progress": false}"#;
+        let mut pending: Pending = serde_json::from_str(task).unwrap();
+        let (mut stopping, mut unreported) = (StoppingAttempts::default(), Unreported::default());
+        assert_eq!(Stage::of(7, Some(&pending), &stopping, &unreported), Stage::Ended);
+        let silent = SilentAttempt { ticket: 7, worker: String::new(), claim: 1, deaths: Deaths::default() };
+        pending.attempts.record.get_or_insert_default().silent = Some(silent);
+        assert_eq!(
+            Stage::of(7, Some(&pending), &stopping, &unreported),
+            Stage::Lost { is_unreported: false }
+        );
+        // Each further fact takes precedence over those before it.
+        unreported.add(7, 1);
+        assert_eq!(Stage::of(7, None, &stopping, &unreported), Stage::Replaced);
+        assert_eq!(Stage::of(7, Some(&pending), &stopping, &unreported), LOST);
+        stopping.add_task(ticket.clone());
+        assert_eq!(Stage::of(7, Some(&pending), &stopping, &unreported), Stage::Stopping);
+        pending.attempts.ticket = Some(ticket);
+        assert_eq!(Stage::of(7, Some(&pending), &stopping, &unreported), Stage::Queued);
+        pending.attempts.runner = Some(Runner::Worker { name: String::new(), claim: 1 });
+        assert_eq!(Stage::of(7, Some(&pending), &stopping, &unreported), Stage::Running);
+        assert_eq!(Stage::of(8, Some(&pending), &stopping, &unreported), Stage::Ended);
     }
 
     #[test]
