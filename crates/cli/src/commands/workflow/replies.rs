@@ -10,20 +10,19 @@ use serde_json::value::RawValue;
 /// The journal without the `Ok` and `Err` around the replies of its calls. Numbers keep all their digits.
 pub(crate) fn unwrapped(mut shown: RunJournal) -> RunJournal {
     for entry in shown.entries.iter_mut().filter(|entry| entry.sort == "transaction") {
-        let has_many_calls = entry.target.as_ref().is_some_and(|calls| calls.contains(", "));
-        if let Some(reply) = entry.value.as_deref().and_then(|recorded| reply(recorded, has_many_calls)) {
+        if let Some(reply) = entry.value.as_deref().and_then(reply) {
             entry.value = Some(reply);
         }
     }
     shown
 }
 
-/// The refusal of one among several calls keeps its position.
-fn reply(recorded: &str, has_many_calls: bool) -> Option<String> {
+/// A refusal keeps its position, unless it is that of the first call.
+fn reply(recorded: &str) -> Option<String> {
     let reply = match result(recorded)? {
         Ok(reply) => result(reply.get()).and_then(Result::ok).unwrap_or(reply),
         Err(refusal) => match serde_json::from_str::<Refused<&RawValue>>(refusal.get()) {
-            Ok(Refused { position: 0, reply, .. }) if !has_many_calls => {
+            Ok(Refused { position: 0, reply, .. }) => {
                 result(reply.get()).and_then(Result::err).unwrap_or(reply)
             }
             _ => refusal,
@@ -62,15 +61,15 @@ mod tests {
             (r#"{"Err":{"position":0,"reply":{"Err":"empty"}}}"#, r#""empty""#),
             (r#"{"Ok":"#, r#"{"Ok":"#),
         ] {
-            assert_eq!(shown("transaction", "debit wallets/ada", recorded), expected);
+            assert_eq!(shown("transaction", "debit wallets/Doe, Jane", recorded), expected);
         }
     }
 
     #[test]
     fn a_transaction_shows_which_call_was_refused() {
-        let recorded = r#"{"Err":{"position":0,"reply":{"Err":7}}}"#;
+        let recorded = r#"{"Err":{"position":1,"reply":{"Err":7}}}"#;
         let calls = "debit wallets/ada, debit wallets/bob";
-        assert_eq!(shown("transaction", calls, recorded), r#"{"position":0,"reply":{"Err":7}}"#);
+        assert_eq!(shown("transaction", calls, recorded), r#"{"position":1,"reply":{"Err":7}}"#);
     }
 
     #[test]
