@@ -152,7 +152,7 @@ fn a_crash_of_the_leader_at_any_moment_loses_nothing_and_each_rule_is_needed() {
         [None, Some(Rule::ChildAwaitsDecision), Some(Rule::ParentAwaitsChild), Some(Rule::AttemptsRise)]
     {
         let early = (0..=200).step_by(20).map(|ms| Moment::AfterRequest { ms });
-        let late = (0..500).step_by(39).map(|wait_ms| Moment::AtDecision { wait_ms });
+        let late = (0..1_000).step_by(77).map(|wait_ms| Moment::AtDecision { wait_ms });
         let failing = early.chain(late).find(|&moment| {
             let has_survived = Arc::new(AtomicBool::new(false));
             let outcome = Arc::clone(&has_survived);
