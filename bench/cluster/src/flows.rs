@@ -142,3 +142,14 @@ async fn ticker(wf: Workflow, until: SystemTime) -> Result<Vec<Tick>, Failure> {
 
 /// Much longer than a commit, so that a kill finds most runs in the middle of a step.
 const TICK: Duration = Duration::from_millis(100);
+
+/// The latest release lets a loop repeat a step without a declaration.
+#[cfg(not(feature = "unreleased"))]
+trait Repeated: Sized {
+    fn repeated(self) -> Self {
+        self
+    }
+}
+
+#[cfg(not(feature = "unreleased"))]
+impl<T> Repeated for T {}
