@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from clusterluck import CallFailed, CallTimeout, Client, Durable, Error, Gap, IndexIncomplete, Log, Map, Node, Turn, aio
+from waiting import until
 
 PATIENCE = 60
 
@@ -332,6 +333,13 @@ def test_a_stream_has_the_events_of_committed_turns_and_resumes(client: Client, 
     assert next(client.stream("brief", after=events.cursor)).value == 4
     for _ in range(10):
         source.emit("brief", ["x" * 500])
+
+    def is_trimmed() -> bool:
+        with contextlib.suppress(Gap):
+            return len(list(client.stream("brief", wait=False))) < 4
+        return False
+
+    until(is_trimmed)
     late = client.stream("brief", after=events.cursor)
     with pytest.raises(Gap):
         next(late)
