@@ -47,7 +47,8 @@ fn generated() -> BTreeMap<String, String> {
             | durable::Rows | durable::Indexed | durable::Entry | durable::Gap | durable::Streams | durable::Events | durable::Removed
             | durable::Committed | durable::Refused | durable::Resolved | durable::Deleted | durable::Skipped
             | durable::WasSplit | durable::Growing | durable::Archived | durable::Restored | durable::PastKey | durable::PutBack
-            | durable::Founded | durable::Writable | durable::ArchiveSwitched | durable::Exported | durable::Imported | durable::Rescanning;
+            | durable::Founded | durable::Writable | durable::ArchiveSwitched | durable::Exported | durable::Imported | durable::Rescanning
+            | durable::Migrated | durable::Patched | durable::Accepted;
         "failure", "The error of a failed command; the exit code is 1": Failure;
         "get", "get: a member's address": Node;
         "groups", "groups: the groups of gen_servers, as known to the node": Vec<groups::Group>;

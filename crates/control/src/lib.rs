@@ -69,6 +69,7 @@ pub use protocol::durable_past::{
 pub use protocol::durable_transactions::{
     Atomically, KeyOperation, ResolvePrepared, TransactionOutcome, TransactionPart,
 };
+pub use protocol::durable_types::{AcceptChange, MigrateKind, MigrationInfo, PatchKey};
 pub use protocol::failure::Failure;
 pub use protocol::forward::{Pass, Recipient};
 pub use protocol::groups::{GroupInfo, ListGroups};

@@ -58,6 +58,8 @@ async fn run(leader: Arc<Leader>, stream: String, declared: Arc<Declared>, at: u
     let mut batches = 0;
     let signals = leader.state().streams.signals();
     loop {
+        // A refused build would give its consumers wrong values.
+        leader.node.client.admission.emptied().await;
         let changed = signals.changed.notified();
         if stops_at_gaps && leader.state().streams.stop_at_gap(&leader.node, (&stream, name)) {
             changed.await;

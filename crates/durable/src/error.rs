@@ -121,6 +121,14 @@ pub enum Error {
         /// Both signatures, and how they differ.
         reason: String,
     },
+    /// A migration has read all keys, and some do not fit the current type. They are unchanged, and the others are converted.
+    #[error("{keys} of the keys cannot be converted, such as {reason}")]
+    NotMigrated {
+        /// How many.
+        keys: u64,
+        /// One of them, and what does not fit.
+        reason: String,
+    },
 }
 
 impl Error {
@@ -144,9 +152,11 @@ impl Error {
     #[must_use]
     pub fn executed(&self) -> Executed {
         match self {
-            Self::Unknown { .. } | Self::NoReply | Self::IdempotencyKeyReused | Self::NotErased { .. } => {
-                Executed::Maybe
-            }
+            Self::Unknown { .. }
+            | Self::NoReply
+            | Self::IdempotencyKeyReused
+            | Self::NotErased { .. }
+            | Self::NotMigrated { .. } => Executed::Maybe,
             Self::UnreadableReply | Self::ReplyMismatch { .. } => Executed::Yes,
             _ => Executed::No,
         }

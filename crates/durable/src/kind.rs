@@ -21,7 +21,9 @@ use self::index::Function;
 pub use self::retry::Retry;
 use crate::build_id::build_of_program;
 use crate::client::TIMEOUT_MAX;
+use crate::collections::row_type::stored_structure;
 use crate::format::encoding::trust::Trust;
+use crate::format::schema::{Schema, Sort, StoredType};
 use crate::format::sort_key::MapKey;
 
 /// Configures a kind of durable servers. A closure is enough: `|key: &str| Account::default()`.
@@ -84,6 +86,8 @@ pub(crate) struct Options {
     pub(crate) build: Option<String>,
     pub(crate) resources: Resources,
     pub(crate) check_cast: Option<Box<CheckCast>>,
+    /// What the store remembers of it. Set when it is declared, unless it is an engine's own.
+    pub(crate) schema: Option<Schema>,
 }
 
 impl Options {
@@ -108,6 +112,7 @@ impl Options {
             build: None,
             resources: Resources::default(),
             check_cast: None,
+            schema: None,
         }
     }
 
@@ -145,7 +150,7 @@ impl<S: GenServer + Wire> Kind<S> {
 
     /// Also reads the states of an earlier version. A state is stored in the new version when it next changes.
     ///
-    /// A field that is added with a default, or fields in another order, need no new version.
+    /// Keep it until a [migration](crate::Durable::migrate) has ended. A field that is added with a default, or fields in another order, need no new version.
     ///
     /// `Old` needs the stored tag, and every stored field that is not null. A state with another field stays as it is, and its calls
     /// fail as [`Error::UnreadableState`](crate::Error::UnreadableState).
@@ -155,6 +160,7 @@ impl<S: GenServer + Wire> Kind<S> {
             |system, state| decode_whole::<Old>(system, state).map(|old| (old.into(), Ignored::default()));
         self.untyped.readers.insert((Old::TAG, Old::VERSION), self.readers.len());
         self.untyped.older.push((Old::VERSION, Structure::of::<Old>));
+        self.untyped.upgrades.push(stored_type::<Old>);
         self.readers.push(read);
         self
     }
@@ -281,10 +287,25 @@ impl<S: GenServer + Wire> Kind<S> {
         self
     }
 
+    /// Describes its types, unless their language has.
+    pub(crate) fn with_schema(mut self) -> Self {
+        let upgrades = self.untyped.upgrades.iter().map(|of| of()).collect();
+        self.untyped.options.schema.get_or_insert_with(|| Schema {
+            sort: Sort::Server,
+            current: stored_type::<S>(),
+            upgrades,
+        });
+        self
+    }
+
     pub(crate) fn rolling_back_on_err(mut self) -> Self {
         self.untyped.options.rolls_back_on_err = true;
         self
     }
+}
+
+fn stored_type<S: Wire>() -> StoredType {
+    StoredType { tag: S::TAG.to_owned(), version: S::VERSION.into(), structure: stored_structure::<S>() }
 }
 
 impl<S: GenServer + Wire + Default> Default for Kind<S> {

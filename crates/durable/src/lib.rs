@@ -43,6 +43,7 @@ mod collections;
 mod consumers;
 #[cfg(test)]
 mod corpus;
+mod data_check;
 #[cfg(test)]
 #[path = "../tests/decoders/mod.rs"]
 mod decoders;
@@ -51,22 +52,27 @@ mod elements;
 mod error;
 mod feed;
 mod first_state;
+mod foreign;
 mod format;
 mod import;
 mod indexes;
 mod kind;
+mod later_names;
 mod leader;
 mod link;
 mod log_limit;
 mod member;
 mod messages;
+mod migration;
 pub mod names;
 mod node;
 mod past;
+mod program;
 mod registers;
 mod reminders;
 mod restore;
 mod schedule;
+mod schemas;
 #[doc(hidden)]
 pub mod seams;
 mod server;
@@ -80,6 +86,7 @@ mod streams;
 mod sync;
 mod transactions;
 mod turns;
+mod verdict;
 mod version;
 
 pub use catalog::{Catalog, ConsumerInfo, IndexInfo, KindInfo, StreamInfo};
@@ -101,10 +108,12 @@ pub use client::scan::Keys;
 pub use client::transaction::{Refused, Transaction};
 pub use client::watch::{Change, Watch};
 pub use collections::{Log, Map, Rows};
+pub use data_check::DataCheck;
 pub use effects::{Committed, DurableCx};
 pub use error::{Error, SpawnError};
 pub use feed::Feed;
 pub use format::backup::Contents;
+pub use format::migration::Migration;
 pub use genserver;
 pub use kind::{Kind, Retry};
 pub use member::Member;

@@ -5,6 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use genserver::Tagged;
 use keyed::Key;
 use shards::rows::Span;
 use shards::{Clock, KeyHash};
@@ -15,6 +16,7 @@ use crate::format::encoding::ordered;
 use crate::format::rows::collections::Header;
 use crate::format::rows::{self, Expiring, Page, turns};
 use crate::format::value_type::ValueType;
+use crate::later_names::LaterNames;
 use crate::leader::Leader;
 
 /// What the effects and the collections of one loaded server share.
@@ -25,15 +27,37 @@ pub(crate) struct Link {
     pub(crate) activity: Arc<Activity>,
     numbers: Arc<AtomicU64>,
     clock: Arc<Clock>,
+    pub(crate) later_names: Option<Arc<LaterNames>>,
     /// A collection that a program leaks must not keep the files open.
     leader: Weak<Leader>,
 }
 
 impl Link {
     pub(crate) fn new(leader: &Arc<Leader>, key: Key, activity: Arc<Activity>) -> Arc<Self> {
-        let numbers = leader.state().gate.numbers();
+        let (numbers, later_names) = {
+            let state = leader.state();
+            (state.gate.numbers(), state.schemas.later_names(&leader.node, key.kind()))
+        };
         let clock = Arc::clone(&leader.term.clock);
-        Arc::new(Self { key, activity, numbers, clock, leader: Arc::downgrade(leader) })
+        Arc::new(Self { key, activity, numbers, clock, later_names, leader: Arc::downgrade(leader) })
+    }
+
+    /// One without a leader, for a server that takes no turn.
+    pub(crate) fn detached(key: Key) -> Arc<Self> {
+        let (activity, numbers, clock) = Default::default();
+        Arc::new(Self { key, activity, numbers, clock, later_names: None, leader: Weak::new() })
+    }
+
+    /// Fails if one of these rows of a collection has a field under a [later name](LaterNames).
+    pub(crate) async fn check_names(&self, header: Header, page: &Page) -> Result<(), String> {
+        let is_suspect = |names: &&Arc<LaterNames>| page.rows.iter().any(|(_, value)| names.may_be_in(value));
+        let Some((names, leader)) = self.later_names.as_ref().filter(is_suspect).zip(self.leader.upgrade())
+        else {
+            return Ok(());
+        };
+        let state = Box::pin(leader.get::<Expiring<Tagged>>(&turns::state(self.key.as_str()))).await;
+        let Ok(Some(state)) = state else { return Ok(()) };
+        page.rows.iter().try_for_each(|(_, value)| names.check_row(&state.value, header.id(), value))
     }
 
     /// A number that the shard gives out only once.
@@ -64,7 +88,7 @@ impl Link {
 
     /// The kinds that this node runs.
     pub(crate) fn kinds(&self) -> Vec<String> {
-        self.leader.upgrade().map(|leader| leader.node.kinds()).unwrap_or_default()
+        self.leader.upgrade().map(|leader| leader.node.declared_kinds()).unwrap_or_default()
     }
 
     /// The type that this node has declared for some registers.

@@ -1,6 +1,6 @@
 //! What the leaders on one node share: the kinds and streams, the counters, and the queue of messages to groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -13,18 +13,23 @@ use tokio::sync::{Mutex, mpsc};
 
 use crate::build_id::build_of_program;
 use crate::client::Client;
+use crate::client::admission::Stage;
 use crate::effects::Publication;
 use crate::error::{Error, SpawnError};
+use crate::foreign::{self, Foreign};
 use crate::format::encoding;
 use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::changes::Subject;
 use crate::format::rows::collections::Header;
+use crate::format::schema::Encoded;
 use crate::format::value_type::ValueType;
 use crate::kind::{AnyKind, INBOX};
 use crate::log_limit::LogLimit;
+use crate::program::{Kinds, Program};
 use crate::status::{Collection, Counts, StoredState};
 use crate::stream::Declared;
 use crate::sync::locked;
+use crate::verdict::Schemas;
 
 pub(crate) struct Node {
     pub(crate) system: System,
@@ -36,19 +41,20 @@ pub(crate) struct Node {
     dropped_publications: AtomicU64,
     /// Held while an item runs that is suspected of ending the process.
     pub(crate) suspects: Mutex<()>,
+    /// Held while a migration converts a page, so that all its shards together take one core at most.
+    pub(crate) migrating: Mutex<()>,
+    program: watch::Sender<Program>,
+    /// Those of its kinds that the store has accepted.
     kinds: watch::Sender<Kinds>,
     /// By the prefix of the kinds that they [stand in](crate::seams::hosting::HostingService::stand_in) for.
     stand_ins: std::sync::Mutex<BTreeMap<&'static str, Arc<dyn AnyKind>>>,
     streams: watch::Sender<Streams>,
     registers: Arc<dyn AnyKind>,
-    /// The types of the declared registers' values, by the registers' name.
-    register_types: std::sync::Mutex<BTreeMap<&'static str, ValueType>>,
     groups: Groups,
     /// Its task starts with the first publication. When it is full, publications are dropped and counted.
     publications: OnceLock<mpsc::Sender<Publication>>,
 }
 
-type Kinds = BTreeMap<String, Arc<dyn AnyKind>>;
 type Streams = BTreeMap<String, Arc<Declared>>;
 
 impl Node {
@@ -62,11 +68,12 @@ impl Node {
             log_limit: LogLimit::default(),
             dropped_publications: 0.into(),
             suspects: Mutex::default(),
+            migrating: Mutex::default(),
+            program: watch::Sender::new(Program::default()),
             kinds: watch::Sender::new(Kinds::new()),
             stand_ins: std::sync::Mutex::default(),
             streams: watch::Sender::new(Streams::new()),
             registers,
-            register_types: std::sync::Mutex::default(),
             groups,
             publications: OnceLock::new(),
         }
@@ -86,15 +93,73 @@ impl Node {
                     .or_insert(fingerprint);
             }
         }
-        let is_new = self.kinds.send_if_modified(|kinds| {
-            !kinds.contains_key(kind) && kinds.insert(kind.to_owned(), how).is_none()
+        let is_new = self.program.send_if_modified(|program| {
+            let is_new = !program.kinds.contains_key(kind);
+            if is_new {
+                self.hold(kind.to_owned());
+                program.add_kind(kind, how);
+            }
+            is_new
         });
         if is_new { Ok(()) } else { Err(SpawnError::AlreadySpawned { kind: kind.to_owned() }) }
     }
 
+    fn hold(&self, name: String) {
+        self.client.admission.change(|held| {
+            held.names.insert(name);
+            held.stage = Stage::Asking;
+        });
+    }
+
+    /// Runs the kinds of a program that the store has accepted.
+    pub(crate) fn admit(&self, accepted: &Program) {
+        self.kinds.send_replace(accepted.kinds.clone());
+        self.client.admission.change(|held| {
+            held.names.retain(|name| {
+                !accepted.kinds.contains_key(name) && !accepted.schemas.by_name.contains_key(name)
+            });
+            held.stage = Stage::Asking;
+        });
+    }
+
+    /// Takes refused declarations back.
+    pub(crate) fn withdraw(&self, names: &BTreeSet<String>) {
+        self.program.send_modify(|program| names.iter().for_each(|name| program.remove(name)));
+        self.client.admission.change(|held| held.names.retain(|name| !names.contains(name)));
+    }
+
+    /// Changes what the program says besides its types, which is then judged again.
+    pub(crate) fn amend(&self, amend: impl FnOnce(&mut Schemas) -> bool) {
+        if self.program.send_if_modified(|program| amend(&mut program.schemas)) {
+            self.client.admission.change(|held| held.stage = Stage::Asking);
+        }
+    }
+
+    pub(crate) fn watch_program(&self) -> watch::Receiver<Program> {
+        self.program.subscribe()
+    }
+
+    /// Of a declared kind or of declared registers.
+    pub(crate) fn schema(&self, name: &str) -> Option<Encoded> {
+        self.program.borrow().schemas.by_name.get(name).cloned()
+    }
+
+    /// Unlike [`kind`](Self::kind), also one that the store has yet to accept. It must take no turn.
+    pub(crate) fn declared_kind(&self, kind: &str) -> Option<Arc<dyn AnyKind>> {
+        self.program.borrow().kinds.get(kind).cloned()
+    }
+
+    pub(crate) fn declared_kinds(&self) -> Vec<String> {
+        self.program.borrow().kinds.keys().cloned().collect()
+    }
+
     pub(crate) fn builds(&self) -> Vec<(String, String)> {
-        let kinds = self.kinds.borrow();
-        kinds.iter().filter_map(|(name, kind)| Some((name.clone(), kind.options().build()?))).collect()
+        let program = self.program.borrow();
+        program
+            .kinds
+            .iter()
+            .filter_map(|(name, kind)| Some((name.clone(), kind.options().build()?)))
+            .collect()
     }
 
     pub(crate) fn kind(&self, kind: &str) -> Result<Arc<dyn AnyKind>, Error> {
@@ -125,40 +190,53 @@ impl Node {
 
     /// A stored state and its collections, for an operator.
     pub(crate) fn show(&self, key: &Key, stored: &Tagged) -> (StoredState, Vec<Collection>) {
-        let tree = encoding::tree_of(stored);
-        let headers = tree.iter().flat_map(Header::all_in).take(COLLECTIONS_MAX);
-        let collections = headers.map(|(field, header)| Collection::of(field, header)).collect();
-        let typed = self.kind(key.kind()).ok().and_then(|kind| kind.to_json(&self.system, stored));
-        let state = StoredState {
-            tag: encoding::tag_of(stored).to_owned(),
-            version: stored.version,
-            bytes: stored.body.len(),
-            json: typed
-                .or_else(|| tree.map(|tree| tree.to_string()))
-                .filter(|json| json.len() <= JSON_BYTES_MAX),
+        let kind = self.kind(key.kind()).ok();
+        let typed = kind.as_ref().and_then(|kind| Some((kind, kind.to_json(&self.system, stored)?)));
+        let stored_version = u16::try_from(foreign::version_of(stored)).unwrap_or(u16::MAX);
+        let (tag, version, json, headers) = match typed {
+            Some((kind, json)) => {
+                let version = if Foreign::of(&**kind).is_some() { stored_version } else { kind.version() };
+                (kind.tag(), version, Some(json), kind.collections(&self.system, stored).unwrap_or_default())
+            }
+            None => {
+                let json = encoding::tree_of(stored).map(|tree| tree.to_string());
+                (encoding::tag_of(stored), stored_version, json, Header::all_of(stored))
+            }
         };
+        let collections = headers
+            .into_iter()
+            .take(COLLECTIONS_MAX)
+            .map(|(field, header)| Collection::of(field, header))
+            .collect();
+        let json = json.filter(|json| json.len() <= JSON_BYTES_MAX);
+        let state = StoredState { tag: tag.to_owned(), version, bytes: stored.body.len(), json };
         (state, collections)
     }
 
     pub(crate) fn add_registers(&self, name: &'static str, of: ValueType) {
         // The program's file is read now, and not in a turn.
         drop(build_of_program());
-        locked(&self.register_types).insert(name, of);
+        self.program.send_modify(|program| {
+            self.hold([KIND_PREFIX, name].concat());
+            program.add_registers(name, of);
+        });
     }
 
     pub(crate) fn register_type(&self, name: &str) -> Option<ValueType> {
-        locked(&self.register_types).get(name).copied()
+        self.program.borrow().registers.get(name).copied()
     }
 
     /// The declared type with this [`build`](ValueType::build).
     pub(crate) fn writer_type(&self, build: u64) -> Option<ValueType> {
-        locked(&self.register_types).values().copied().find(|of| of.build() == build)
+        self.program.borrow().registers.values().copied().find(|of| of.build() == build)
     }
 
     /// Compares the type that a sender has declared for a key, if any, with this node's.
     pub(crate) fn check_type(&self, key: &Key, expected: Option<&str>) -> Result<(), Error> {
         let Some(expected) = expected else { return Ok(()) };
         let other = match key.kind().strip_prefix(KIND_PREFIX) {
+            // The other nodes' callers must not notice a refused type.
+            Some(_) if self.client.admission.holds(key.kind()) => None,
             Some(name) => self.register_type(name).map(|of| of.tag).filter(|tag| *tag != expected),
             None => self.kinds.borrow().get(key.kind()).and_then(|kind| kind.tag_other_than(expected)),
         };
@@ -170,7 +248,7 @@ impl Node {
         )))
     }
 
-    /// The names of the kinds that a program has spawned.
+    /// The names of the kinds that it runs.
     pub(crate) fn kinds(&self) -> Vec<String> {
         self.kinds.borrow().keys().cloned().collect()
     }
@@ -179,13 +257,22 @@ impl Node {
         self.kinds.subscribe()
     }
 
-    /// Each version after the first, up to that of each kind's state.
+    /// Each version after the first, up to that of each kind's state, and each name that its fields have beside another.
+    /// A build with all of them reads what the others write.
     pub(crate) fn kind_versions(&self) -> Vec<String> {
         let kinds = self.kinds.borrow();
-        let versions = kinds.iter().flat_map(|(name, kind)| {
-            (2..=kind.version()).rev().take(VERSIONS_MAX).map(move |version| (name, version))
-        });
-        versions.map(|(name, version)| format!("{name}/{version}")).collect()
+        let mut all = Vec::new();
+        for (name, kind) in kinds.iter() {
+            let current = kind.options().schema.as_ref().map(|schema| &schema.current);
+            let versions = (2..=current.map_or(kind.version().into(), |current| current.version)).rev();
+            all.extend(versions.take(VERSIONS_MAX).map(|version| format!("{name}/{version}")));
+            let members = current.iter().flat_map(|current| current.structure.members());
+            let aliases = BTreeSet::from_iter(
+                members.filter(|member| member.names.len() > 1).flat_map(|member| &member.names),
+            );
+            all.extend(aliases.into_iter().take(VERSIONS_MAX).map(|alias| format!("{name}/.{alias}")));
+        }
+        all
     }
 
     pub(crate) fn add_stream(&self, name: &str, declared: Declared) -> Result<(), SpawnError> {

@@ -17,6 +17,7 @@ use crate::format::rows::changes::StoredFeed;
 use crate::format::rows::collections::{garbage, parse_lease};
 use crate::format::rows::streams::{Consumer, Head};
 use crate::format::rows::{self, Expiring, Row, reminders as items, turns};
+use crate::format::schema::Accepted;
 use crate::format::wire::TURN_BYTES_MAX;
 
 /// Why a backup was not restored. No store was created in the data directory.
@@ -172,6 +173,7 @@ struct Rebuilt {
     heads: BTreeMap<(String, ShardId), Head>,
     /// The highest version of each feed.
     feeds: BTreeMap<String, u64>,
+    schemas: BTreeMap<String, Accepted>,
     contents: Contents,
     is_complete: bool,
 }
@@ -245,6 +247,10 @@ impl Rebuilt {
                     &Expiring { expires_ms: life_ms, value: number },
                 );
             }
+            Record::Schema { name, accepted } => {
+                self.schemas.entry(name).or_default().merge(accepted);
+                return Ok(());
+            }
             Record::End { next_number } => return self.end(files, next_number),
         };
         let shard = files.store().shard_of(key.as_str());
@@ -264,6 +270,10 @@ impl Rebuilt {
                 ..Counters::default()
             };
             files.insert(shard, COUNTERS, encode(&counters))?;
+            for (name, accepted) in &self.schemas {
+                let (row, value) = rows::schemas::write(name, accepted);
+                files.insert(shard, row, value.unwrap_or_default())?;
+            }
             for (stream, consumers) in &self.streams {
                 let mut head = self.heads.remove(&(stream.clone(), shard)).unwrap_or_default();
                 head.consumers = consumers.iter().map(|name| (name.clone(), Consumer::default())).collect();

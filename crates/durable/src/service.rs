@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use genserver::{MessageInfo, System};
@@ -13,9 +14,11 @@ use shards::{Host, OpenError, Settings, Topology};
 
 use crate::changes::epochs;
 use crate::client::Client;
+use crate::client::admission::Stage;
 use crate::client::caller::Caller;
 use crate::node::Node;
 use crate::registers;
+use crate::schemas::admission;
 use crate::serving::Leaders;
 use crate::status::Status;
 use crate::store::Store;
@@ -32,6 +35,7 @@ struct Owner {
     node: Arc<Node>,
     leaders: Arc<Leaders>,
     host: Arc<Host>,
+    is_admitting: AtomicBool,
 }
 
 impl Drop for Owner {
@@ -67,9 +71,15 @@ impl Service {
         client.host.get_or_init(|| Arc::downgrade(&host));
         let node = Arc::new(Node::new(client, groups, registers::kind()));
         let weak = Arc::downgrade(&node);
-        let resources = move |kind: &str| Some(weak.upgrade()?.kind(kind).ok()?.options().resources.clone());
+        let resources =
+            move |kind: &str| Some(weak.upgrade()?.declared_kind(kind)?.options().resources.clone());
         node.client.resources.get_or_init(|| Box::new(resources));
-        Self(Arc::new(Owner { leaders: Arc::new(Leaders::new(Arc::clone(&node))), node, host }))
+        Self(Arc::new(Owner {
+            leaders: Arc::new(Leaders::new(Arc::clone(&node))),
+            node,
+            host,
+            is_admitting: AtomicBool::new(false),
+        }))
     }
 
     /// The receiver of messages to [`server_name`](crate::server_name).
@@ -87,24 +97,66 @@ impl Service {
     /// Opens this node's files, so that it keeps replicas. It does not wait for other nodes. If the store is open already, the
     /// settings of that call stay, and other shards, another replication factor or another archive are an error.
     ///
+    /// The declared kinds run once the store has accepted their types. A node that is alone waits for that, and fails if they
+    /// are refused. Any other reports [`Problem::Refused`](crate::Problem::Refused).
+    ///
     /// # Errors
     ///
     /// [`OpenError`]
     pub async fn open(&self, settings: Settings) -> Result<Store, OpenError> {
-        let Owner { node, leaders, host } = &*self.0;
+        let Owner { node, leaders, host, .. } = &*self.0;
         values::assumptions::verify()
             .map_err(|changed| OpenError::Dependency { reason: changed.to_string() })?;
         host.open(settings, Arc::clone(leaders) as _).await?;
+        if !self.0.is_admitting.swap(true, Ordering::Relaxed) {
+            // Python declares its kinds later, and the command line has none.
+            node.amend(|schemas| {
+                schemas.is_complete = !schemas.by_name.is_empty();
+                false
+            });
+            node.tasks.spawn(admission::run(Arc::clone(node), Host::clone(host)));
+            if let Err(refused) = self.await_verdict(node.client.admission.holds_any()).await {
+                self.shutdown().await;
+                return Err(refused);
+            }
+        }
         if host.is_copy() {
             node.tasks.spawn(epochs::adopt_copy(self.caller(), Host::clone(host)));
         }
         Ok(Store::new(Arc::clone(node), Arc::clone(leaders), Host::clone(host)))
     }
 
+    /// Declares that a kind, a workflow or some registers are gone on purpose. `kind.field` says that of a field, at any depth.
+    ///
+    /// A new name beside it is then no rename. Its data stays stored.
+    pub fn retire(&self, name: &str) {
+        self.0.node.amend(|schemas| schemas.retired.insert(name.to_owned()));
+    }
+
+    /// A node that is alone has nobody to serve in its place. One whose shards have no leaders goes on asking in the background.
+    pub(crate) async fn await_verdict(&self, is_complete: bool) -> Result<(), OpenError> {
+        let Owner { node, host, .. } = &*self.0;
+        node.amend(|schemas| is_complete && !std::mem::replace(&mut schemas.is_complete, true));
+        if !host.is_alone() || host.version().is_none() {
+            return Ok(());
+        }
+        let deadline = tokio::time::Instant::now() + VERDICT_WITHIN;
+        let Err(held) = node.client.admission.verdict(None, deadline).await else { return Ok(()) };
+        match &held.stage {
+            Stage::Refused(refusals)
+                if is_complete || refusals.iter().any(|refusal| !refusal.is_undeclared) =>
+            {
+                node.withdraw(&held.names);
+                Err(OpenError::Refused { reason: held.reason() })
+            }
+            Stage::Asking | Stage::Waiting(_) | Stage::Refused(_) => Ok(()),
+        }
+    }
+
     /// The store, if a program has opened it on this node.
     #[must_use]
     pub fn store(&self) -> Option<Store> {
-        let Owner { node, leaders, host } = &*self.0;
+        let Owner { node, leaders, host, .. } = &*self.0;
         host.was_opened().then(|| Store::new(Arc::clone(node), Arc::clone(leaders), Host::clone(host)))
     }
 
@@ -117,13 +169,13 @@ impl Service {
     /// The messages that the servers of a kind accept, if this node has it.
     #[must_use]
     pub fn messages(&self, kind: &str) -> Option<Vec<MessageInfo>> {
-        Some(self.0.node.kind(kind).ok()?.messages(&self.0.node.system))
+        Some(self.0.node.declared_kind(kind)?.messages(&self.0.node.system))
     }
 
     /// The kinds that a program has spawned on this node, without the internal ones.
     #[must_use]
     pub fn kinds(&self) -> Vec<String> {
-        self.0.node.kinds()
+        self.0.node.declared_kinds()
     }
 
     /// Each spawned kind whose build is known, with that build: a hash of the program's file, or a workflow's `build_id`.
@@ -135,7 +187,7 @@ impl Service {
     /// The store as this node sees it. `None` if no program has opened it here.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
-        let Owner { node, leaders, host } = &*self.0;
+        let Owner { node, leaders, host, .. } = &*self.0;
         Store::new(Arc::clone(node), Arc::clone(leaders), Host::clone(host)).status()
     }
 
@@ -188,3 +240,6 @@ impl fmt::Debug for Parts {
         formatter.debug_struct("Parts").field("data_dir", &self.data_dir).finish_non_exhaustive()
     }
 }
+
+/// A node that is alone elects itself at once.
+const VERDICT_WITHIN: Duration = Duration::from_secs(10);

@@ -222,6 +222,16 @@ pub enum Problem {
         /// The members.
         nodes: Vec<NodeId>,
     },
+    /// This node's build would lose or hide stored data. It runs none of its kinds, and leads no shard that another node can.
+    Refused {
+        /// Each change, with the line that fixes it.
+        reason: String,
+    },
+    /// This node has yet to compare its types with those of the store, and runs none of its kinds until then.
+    Unchecked {
+        /// What it waits for.
+        reason: String,
+    },
 }
 
 impl Status {
@@ -385,9 +395,9 @@ pub struct Collection {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoredState {
-    /// The tag of its type.
+    /// The tag of the type in which it is shown. That is the current one, if the leader can convert it.
     pub tag: String,
-    /// The version of its type.
+    /// The version of that type.
     pub version: u16,
     /// Its encoded size.
     pub bytes: usize,

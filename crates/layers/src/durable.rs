@@ -10,6 +10,7 @@ mod problems;
 mod report;
 mod topology;
 mod transactions;
+mod types;
 #[cfg(feature = "workflow")]
 mod workflows;
 
@@ -215,6 +216,7 @@ impl Layer for DurableLayer {
         self.add_file_commands(commands);
         self.add_past_commands(commands);
         self.add_transaction_commands(commands);
+        self.add_type_commands(commands);
         #[cfg(feature = "workflow")]
         self.add_workflow_commands(commands);
     }

@@ -58,6 +58,7 @@
 //! | a stored value is read | no number is rounded, and no variant takes another's value | the value is unreadable, and stays stored | [`cbor`] |
 //! | a missing field is filled by its default | the default is the same next time | the value is stored at once | `stored::defaults` |
 //! | it is changed | the fields of other builds stay with their structs | its turn fails | `stored::unknown` |
+//! | a node starts | its types read what the store's earlier types have written | it takes no turn | `stored::edits` |
 //! | a key is looked up or scanned | its type writes it as it was stored, and sorts it so | an error | `keys` |
 //! | a person or another language sends JSON | no number is rounded, and no field is unknown or repeated | it is rejected | `json` |
 //!

@@ -9,12 +9,12 @@ const ORDERS: &[(&str, &[&str])] = &[
     (
         "durable",
         &[
-            "sync log_limit version build_id catalog schedule error status format",
+            "sync log_limit version build_id catalog schedule error status format verdict later_names",
             "client",
-            "activity budget link collections state first_state effects server kind stream feed node",
+            "activity budget link collections state first_state effects server kind foreign stream feed program node",
             "books leader",
-            "messages reminders elements indexes streams changes consumers transactions registers restore past",
-            "turns import serving",
+            "messages reminders elements indexes streams changes consumers transactions registers restore past schemas",
+            "turns import migration data_check serving",
             "store service member names seams",
         ],
     ),

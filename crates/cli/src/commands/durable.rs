@@ -10,6 +10,7 @@ mod factor;
 pub(super) mod follow;
 mod growth;
 mod import;
+mod migrate;
 mod past;
 mod transactions;
 mod types;
@@ -34,6 +35,7 @@ pub(super) use self::factor::await_replacements;
 use self::follow::{Events, Follow};
 use self::growth::{Grow, Split};
 use self::import::Import;
+use self::migrate::Types;
 use self::past::{PutBack, SwitchArchive, Writable};
 use self::transactions::{Atomically, Resolve};
 use super::call::check;
@@ -79,6 +81,8 @@ enum Online {
         #[arg(long, value_name = "TIME", value_parser = typed_ms)]
         at: Option<u64>,
     },
+    #[command(flatten)]
+    Types(Types),
     #[command(flatten)]
     Data(Data),
     /// Print the entries of a log until interrupted; it reconnects if the node restarts
@@ -179,6 +183,7 @@ impl Durable {
                 .await
                 .and_then(|stored| stored_key(&stored)),
             Some(Online::Init) => init(&session).await,
+            Some(Online::Types(types)) => types.run(&session).await,
             Some(Online::Data(data)) => data.run(&session).await,
             Some(Online::Follow(follow)) => return follow.run(session, options).await,
             Some(Online::Events(events)) => return events.run(session, options).await,

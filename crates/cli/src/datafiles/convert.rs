@@ -271,7 +271,11 @@ impl Converter {
             },
             _ if cell.is_null() => Err("it is empty or null, and needs a value".into()),
             Structure::Text if !matches!(cell, Cell::Json(_)) => Ok(Tree::Text(text.to_owned())),
-            Structure::Any => Ok(self.untyped(cell)?),
+            Structure::Any
+            | Structure::Log(_)
+            | Structure::Rows(..)
+            | Structure::Closed(_)
+            | Structure::Ignored => Ok(self.untyped(cell)?),
             Structure::Text if !is_compound => Err(wrong("is not a text: put it in quotes")),
             Structure::Unit => Err(wrong("is not null")),
             Structure::Struct(_) | Structure::Map(..) | Structure::Enum(_)

@@ -18,7 +18,8 @@ impl Shape {
     /// `written` are the fields of a first state, if there is one.
     pub(crate) fn new(structure: Structure, written: &[String]) -> Self {
         let is_flattened = structure == Structure::Any;
-        let member = |name: &String| Member { names: vec![name.clone()], of: Structure::Any };
+        let member =
+            |name: &String| Member { names: vec![name.clone()], of: Structure::Any, is_required: false };
         let first_fields = written.iter().filter(|_| is_flattened).map(member).collect();
         Self { structure, first_fields }
     }
@@ -139,6 +140,11 @@ pub(crate) fn usual_defaults(of: &Structure) -> Vec<Tree> {
         Structure::Enum(variants) => {
             variants.iter().flat_map(|variant| &variant.names).map(|name| text(name)).collect()
         }
-        Structure::Time(_) | Structure::Tuple(_) => Vec::new(),
+        Structure::Time(_)
+        | Structure::Tuple(_)
+        | Structure::Log(_)
+        | Structure::Rows(..)
+        | Structure::Closed(_)
+        | Structure::Ignored => Vec::new(),
     }
 }

@@ -43,7 +43,7 @@ fn place_of_fault(bytes: impl Into<Vec<u8>>) -> (u64, Option<String>) {
 }
 
 fn customer() -> Shape {
-    let member = |name: &str, of| Member { names: vec![name.to_owned()], of };
+    let member = |name: &str, of| Member { names: vec![name.to_owned()], of, is_required: false };
     let structure = Structure::Struct(vec![
         member("zip", Structure::Text),
         member("units", Structure::Integer { min: 0, max: u64::MAX.into() }),

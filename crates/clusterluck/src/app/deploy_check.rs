@@ -1,4 +1,4 @@
-//! The check before a deploy, for all workflows of an app.
+//! The check before a deploy, for all types and workflows of an app.
 
 use std::io::Read;
 use std::path::Path;
@@ -6,31 +6,16 @@ use std::time::Duration;
 
 use durable::{Caller, RestoreError, Settings, Value};
 use netkernel::{Cookie, NodeId, host};
-use thiserror::Error;
 use workflow::{DeployCheck, KIND_PREFIX, Workflows};
 
-use super::App;
+use super::{App, CheckError};
 use crate::builder::Builder;
 use crate::cluster::Cluster;
 use crate::start_error::StartError;
 
-/// Why the check before a deploy has no result. No run was changed.
-#[derive(Debug, Error)]
-#[non_exhaustive]
-pub enum CheckError {
-    /// The app's declarations are invalid, or the node for a backup cannot start.
-    #[error(transparent)]
-    Start(#[from] StartError),
-    /// The backup cannot be restored into the folder.
-    #[error(transparent)]
-    Restore(#[from] RestoreError),
-    /// The runs cannot be read.
-    #[error(transparent)]
-    Read(#[from] workflow::Error),
-}
-
 impl App {
-    /// Replays the unfinished runs of a cluster against this app's workflows, and lists those that a deploy would affect.
+    /// [Reads the stored values](Self::check_data) of a cluster with this app's types, and replays its unfinished runs against this
+    /// app's workflows. It lists those that a deploy would affect.
     ///
     /// It executes no operation, and changes nothing. Call it in a test of the new code:
     ///
@@ -48,7 +33,9 @@ impl App {
     /// [`CheckError`]
     pub async fn check_deploy(self, store: &Caller) -> Result<DeployCheck, CheckError> {
         let (mut check, mut removed) = (DeployCheck::default(), workflow_kinds(store).await?);
-        for declaration in self.declarations.check()? {
+        let declarations;
+        (check.data, declarations) = self.stored_types.check(self.declarations.check()?, store).await?;
+        for declaration in declarations {
             let Some((name, check_runs)) =
                 self.flows.iter().find(|(name, _)| declaration.label == ("workflow", *name))
             else {
@@ -63,7 +50,7 @@ impl App {
         Ok(check)
     }
 
-    /// Like [`check_deploy`](Self::check_deploy), for the runs in a [backup](Caller::backup).
+    /// Like [`check_deploy`](Self::check_deploy), for the data in a [backup](Caller::backup).
     ///
     /// It restores the backup into `folder`, which must have no store, and opens it on a node that meets no other and executes nothing.
     /// **Delete the folder afterwards**: it has all the data.

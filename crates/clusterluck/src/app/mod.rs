@@ -29,6 +29,7 @@
 //! A [constant](durable::names) has a name and its types. `get` turns it into a handle: on a [`Node`], on a
 //! [`Client`](crate::Client), on a handler's `cx` and in a workflow.
 
+mod data_check;
 mod declarations;
 #[cfg(feature = "workflow")]
 mod deploy_check;
@@ -49,9 +50,9 @@ use netkernel::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::data_check::CheckError;
+use self::data_check::StoredTypes;
 use self::declarations::Declarations;
-#[cfg(feature = "workflow")]
-pub use self::deploy_check::CheckError;
 pub use self::node::Node;
 #[cfg(feature = "sim")]
 pub use self::testing::{Test, TestBuilder, TestError};
@@ -68,6 +69,7 @@ pub struct App {
     resources: Resources,
     settings: Settings,
     founder: Option<String>,
+    stored_types: StoredTypes,
     #[cfg(feature = "workflow")]
     flows: Vec<(&'static str, Box<workflows::CheckRuns>)>,
     #[cfg(feature = "worker")]
@@ -81,6 +83,7 @@ impl Default for App {
             resources: Resources::default(),
             settings: Settings::default().growing(),
             founder: None,
+            stored_types: StoredTypes::default(),
             #[cfg(feature = "workflow")]
             flows: Vec::new(),
             #[cfg(feature = "worker")]
@@ -110,6 +113,9 @@ impl App {
             move |kind| server.check(kind),
             move |kind, node, resources| server.declare(node, kind.resources(resources)),
         );
+        self.stored_types.adders.push((("server", server.name()), |program, name, kind| {
+            program.kind::<S>(name, *kind.downcast().expect("extensions keep the type"));
+        }));
         self
     }
 
@@ -158,7 +164,7 @@ impl App {
         self
     }
 
-    /// Declares registers, so that handlers can write them. A caller whose constant has another type is rejected.
+    /// Declares registers, so that handlers can write them, and deploys are checked against them. A caller whose constant has another type is rejected.
     pub fn register<T: Wire>(mut self, register: Register<T>) -> Self {
         self.declarations.add(
             ("register", register.name()),
@@ -169,6 +175,9 @@ impl App {
                 Ok(())
             },
         );
+        self.stored_types
+            .adders
+            .push((("register", register.name()), |program, name, _| program.register::<T>(name)));
         self
     }
 
@@ -225,6 +234,7 @@ impl App {
     /// Runs the service on a node that the program or a simulation has configured. The node needs a data directory.
     ///
     /// It does not wait for other nodes. Calls do, and so does [`ready`](durable::Caller::ready).
+    /// If its types would lose or hide stored data, a node that is alone fails here. Any other is [not ready](durable::Problem::Refused).
     ///
     /// # Errors
     ///
@@ -235,7 +245,7 @@ impl App {
 
     /// An `async fn` is compiled in the crate that awaits it. The box keeps the store out of each program's build.
     fn start_boxed(self, builder: Builder) -> BoxFuture<'static, Result<Node, StartError>> {
-        let Self { declarations, resources, settings, founder, .. } = self;
+        let Self { declarations, resources, settings, founder, stored_types, .. } = self;
         #[cfg(feature = "worker")]
         let workers = self.workers;
         Box::pin(async move {
@@ -255,6 +265,7 @@ impl App {
                 for declaration in declarations {
                     declaration.apply(&layer.service, &resources)?;
                 }
+                stored_types.retired.iter().for_each(|name| layer.service.retire(name));
                 layer.service.open(layer.complete(settings, founder.as_deref())).await?;
                 #[cfg(feature = "worker")]
                 for worker in workers {

@@ -14,6 +14,7 @@ pub(crate) mod durable_data;
 pub(crate) mod durable_files;
 pub(crate) mod durable_past;
 pub(crate) mod durable_transactions;
+pub(crate) mod durable_types;
 pub(crate) mod failure;
 pub(crate) mod forward;
 pub(crate) mod groups;
@@ -58,6 +59,7 @@ use self::durable_past::{
     ArchiveSwitched, KeysPutBack, MakeWritable, PastKeyInfo, PutBackKeys, ReadPastKey, SwitchArchive,
 };
 use self::durable_transactions::{Atomically, ResolvePrepared, TransactionOutcome};
+use self::durable_types::{AcceptChange, MigrateKind, MigrationInfo, PatchKey};
 use self::failure::Failure;
 use self::forward::Pass;
 use self::groups::{GroupInfo, ListGroups};
@@ -211,6 +213,9 @@ commands! {
     "durable-switch-archive" SwitchArchive => ArchiveSwitched,
     "durable-atomically" Atomically => TransactionOutcome,
     "durable-resolve" ResolvePrepared => bool,
+    "durable-accept" AcceptChange => (),
+    "durable-migrate" MigrateKind => MigrationInfo,
+    "durable-patch" PatchKey => (),
     "workflow-list" ListRuns => RunPage,
     "workflow-show" ShowRun => RunJournal,
     "workflow-change" ChangeRun => bool,

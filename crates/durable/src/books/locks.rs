@@ -246,6 +246,7 @@ fn reads(operation: &Operation, key: &Key, record: &TurnRecord) -> bool {
         Operation::Page { table: Table::Index { kind, .. }, .. } => {
             record.changes_rows() && key.kind() == kind
         }
+        Operation::Migrate(migrate) => record.changes_rows() && key.kind() == migrate.kind,
         // A call waits in the key's mailbox instead. The others read no row of a turn, or may show it later.
         Operation::Call(_)
         | Operation::Transact { .. }
@@ -271,7 +272,8 @@ fn reads(operation: &Operation, key: &Key, record: &TurnRecord) -> bool {
         | Operation::HasReceipt { .. }
         | Operation::DescribeImport { .. }
         | Operation::Import(_)
-        | Operation::ScanFeed { .. } => false,
+        | Operation::ScanFeed { .. }
+        | Operation::Schemas(_) => false,
     }
 }
 

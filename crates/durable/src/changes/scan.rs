@@ -5,12 +5,11 @@ use genserver::Tagged;
 use shards::rows::{BATCH_BYTES_MAX, Span};
 use shards::{Broken, encode};
 use values::cbor::Form;
-use values::stored;
 
 use super::rows_of;
 use crate::format::encoding::ordered;
 use crate::format::rows::changes::{ScanPosition, StoredChange, Subject};
-use crate::format::rows::collections::{Header, header_in, header_in_tree};
+use crate::format::rows::collections::{Header, header_in};
 use crate::format::rows::streams::StoredEvent;
 use crate::format::rows::turns::{parse_state, state as state_row};
 use crate::format::rows::{self, Expiring};
@@ -68,8 +67,8 @@ pub(super) async fn page(
 fn renamed_header(leader: &Leader, kind: &str, row: &[u8], field: &str) -> Option<Header> {
     let state = postcard::from_bytes::<Expiring<Tagged>>(row).ok()?.value;
     let kind = leader.node.kind(kind).ok().filter(|_| Header::may_be_in(&state.body))?;
-    let (current, _) = kind.rewrite(&leader.node.system, &state, Form::Compact).ok()?;
-    header_in_tree(&stored::decode(&current).ok()?, field)
+    let mut collections = kind.collections(&leader.node.system, &state)?.into_iter();
+    collections.find(|(path, _)| path == field).map(|(_, header)| header)
 }
 
 /// Converts the states of earlier versions, and those without field names. A reader has only the present type, or none.

@@ -31,8 +31,8 @@ use crate::status::{Inspected, Pending};
 
 /// A kind of durable servers, with one server for each key. Cloning is cheap.
 pub struct Durable<S> {
-    client: Arc<Client>,
-    kind: Arc<str>,
+    pub(super) client: Arc<Client>,
+    pub(super) kind: Arc<str>,
     pub(crate) declared: DeclaredTag,
     server: PhantomData<fn(S)>,
 }

@@ -130,14 +130,15 @@ impl Caller {
         Ok(Catalog::of_shards(&Vec::from_iter(catalogs.into_iter().map(|(_, catalog)| catalog))))
     }
 
-    /// Waits until every shard has a leader that accepts calls.
+    /// Waits until every shard has a leader that accepts calls. On a node, it also waits until the store has accepted that node's types.
     ///
     /// # Errors
     ///
     /// [`Error::Unavailable`], with the reason.
     pub async fn ready(&self, within: Duration) -> Result<(), Error> {
         let deadline = self.0.deadline(Some(within));
-        self.0.ask_all::<Page>(&empty_scan(), deadline).await.map(drop)
+        self.0.ask_all::<Page>(&empty_scan(), deadline).await?;
+        self.0.admission.verdict(None, deadline).await.map_err(|held| held.error())
     }
 
     /// Begins an online backup. Replies and messages between servers wait briefly while it begins.

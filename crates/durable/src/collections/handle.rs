@@ -161,6 +161,10 @@ impl Handle {
             let Some(page) = link.read_collection(header, &within, limit, keys).await else {
                 return self.fail(Error::unavailable("the shard's leader has stopped")).await;
             };
+            if let Err(reason) = link.check_names(header, &page).await {
+                link.report_unreadable(reason);
+                return self.fail(Error::UnreadableState { tag: "row".to_owned(), version: 1 }).await;
+            }
             if let Some(cut) = &page.next {
                 changes.retain(|(key, _)| (key < cut) != span.is_reverse);
             }
@@ -265,6 +269,7 @@ impl Handle {
         empty: Header,
         type_name: &'static str,
     ) -> Result<Self, D::Error> {
+        values::signature::note_collection(type_name, matches!(empty, Header::Log { .. }));
         let header = Option::<Header>::deserialize(deserializer)?.unwrap_or(empty);
         if std::mem::discriminant(&header) != std::mem::discriminant(&empty) {
             return Err(D::Error::custom("a `Map` and a `Log` cannot be read as each other"));

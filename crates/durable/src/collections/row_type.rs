@@ -1,4 +1,4 @@
-//! The types of a collection's rows, for an import. `Map` and `Log` deserialise without bounds, so `#[derive(Wire)]` finds them.
+//! The types of a collection's rows, for whatever reads them outside a turn. `Map` and `Log` deserialise without bounds, so `#[derive(Wire)]` finds them.
 
 use std::any::Any;
 
@@ -7,12 +7,14 @@ use genserver::__private::{AnyRows, KeySearch};
 use genserver::Wire;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use values::cbor::Form;
+use values::cbor::{Form, Ignored};
 use values::keys;
 use values::signature::Structure;
-use values::stored::{self, forms};
+use values::stored::forms::{self, RewriteFn};
+use values::stored::{self, Place};
 
-use super::{Log, Map};
+use super::{Log, Map, in_state};
+use crate::format::encoding::ordered;
 use crate::format::given;
 use crate::format::sort_key::MapKey;
 
@@ -24,9 +26,14 @@ pub(crate) struct RowType {
     pub(crate) key: Read,
     pub(crate) value: Read,
     /// Converts a stored value into what its type writes now.
-    pub(crate) current: Read,
+    pub(crate) rewrite: RewriteFn,
+    /// The same, with the fields that the type lacks.
+    pub(crate) convert: Read,
+    pub(crate) read: fn(&[u8]) -> Result<Ignored, String>,
+    pub(crate) check_key: fn(&[u8]) -> Result<(), String>,
     /// Of the keys and of the values.
     pub(crate) structures: fn() -> [Structure; 2],
+    pub(crate) stored_structures: fn() -> [Structure; 2],
 }
 
 impl RowType {
@@ -39,11 +46,39 @@ impl RowType {
         Self {
             key: |given| keys::encode(&stored::decode_exact::<K>(given)?),
             value: |given| Ok(given::read::<V>(given)?.1),
-            current: |stored| Ok(forms::rewrite::<V>(stored, Form::Readable)?.0),
+            rewrite: forms::rewrite::<V>,
+            convert: |stored| {
+                forms::replace_at(Place::Unchanged, stored, &read::<V>(stored)?.0, Form::Readable)
+            },
+            read: |stored| Ok(read::<V>(stored)?.1),
+            check_key: |stored| {
+                keys::check::<K>(stored).and_then(|()| ordered::decode::<K>(stored).map(drop))
+            },
+            stored_structures: || [Structure::of_stored::<K>(&no_rows), Structure::of_stored::<V>(&no_rows)],
             structures: || [Structure::of::<K>(), Structure::of::<V>()],
         }
     }
 }
+
+fn read<V: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<(V, Ignored), String> {
+    let (value, ignored) = stored::decode_noting::<V>(stored)?;
+    ignored.check_numbers(&value).map_err(|error| error.to_string())?;
+    Ok((value, ignored))
+}
+
+/// Only a state has collections.
+fn no_rows(_: &'static str) -> [Structure; 2] {
+    [Structure::Any, Structure::Any]
+}
+
+/// That of a state, with the types of its rows.
+pub(crate) fn stored_structure<S: Wire>() -> Structure {
+    let rows = |name| RowType::find::<S>(name).map_or_else(|| no_rows(name), |of| (of.stored_structures)());
+    in_state(None, true, || Structure::of_stored::<S>(&rows)).0
+}
+
+pub(crate) const UNKNOWN_ROWS: &str =
+    "the type of this collection is unknown: derive `Wire` for each struct that contains it";
 
 #[doc(hidden)]
 impl<K: MapKey + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> AnyRows for Map<K, V> {

@@ -37,12 +37,15 @@ fn header(
         if let Some((_, header)) = collections.iter().find(|(path, _)| path == field) {
             return Ok(Some(*header));
         }
-        // An older build may have stored the state, whose next turn adds the field.
-        let added =
+        // An older build may have stored the state, whose next turn adds or renames the field.
+        let current =
             leader.node.kind(key.kind()).ok().and_then(|kind| kind.collections(&leader.node.system, &stored));
+        if let Some((_, header)) = current.iter().flatten().find(|(path, _)| path == field) {
+            return Ok(Some(*header).filter(|header| header.id() > 0));
+        }
         let fields: BTreeSet<_> =
-            collections.iter().map(|(path, _)| path).chain(added.iter().flatten()).collect();
-        if fields.is_empty() || fields.iter().any(|path| *path == field) {
+            collections.iter().chain(current.iter().flatten()).map(|(path, _)| path).collect();
+        if fields.is_empty() {
             return Ok(None);
         }
         let fields: Vec<_> = fields.iter().take(FIELDS_SHOWN).map(|path| format!("`{path}`")).collect();
@@ -69,7 +72,27 @@ pub(crate) fn page(
         Header::Map { len: 1.., .. } => any_key(cached, &prefix)?,
         Header::Map { .. } | Header::Log { .. } => None,
     };
-    Ok(Found::page_with(state, prefix, &span, limit, example))
+    with_known_names(
+        Found::page_with(state, prefix, &span, limit, example),
+        (leader, state, cached),
+        key,
+        header.id(),
+    )
+}
+
+/// Fails a page that has a field under a [later name](crate::later_names), which its caller would read as empty.
+fn with_known_names(
+    found: Found,
+    (leader, state, cached): (&Leader, &State, &Cached<'_>),
+    key: &Key,
+    id: u64,
+) -> Result<Found, Unread> {
+    let Some(names) = state.schemas.later_names(&leader.node, key.kind()) else { return Ok(found) };
+    let Some(Expiring { value: stored, .. }) = cached.get::<Expiring<Tagged>>(&state_row(key.as_str()))?
+    else {
+        return Ok(found);
+    };
+    Ok(found.checking(move |row| names.check_row(&stored, id, row)))
 }
 
 /// A key of a map, which shows a caller whether its bounds have the right type.
@@ -130,7 +153,9 @@ fn entries(
     let span = Span::new(ordered::number(from.number), ordered::number(from.number + count));
     let from = Position { log, ..from };
     let reply = move |values: Vec<Bytes>| Reply::done(&(Entries { from, values }, reader.term));
-    Ok((count > 0).then(|| Found::dense(state, ordered::under(&elements(key, id), &span), count, reply)))
+    let found =
+        (count > 0).then(|| Found::dense(state, ordered::under(&elements(key, id), &span), count, reply));
+    found.map(|found| with_known_names(found, (leader, state, cached), key, id)).transpose()
 }
 
 const ENTRIES_MAX: u64 = 256;

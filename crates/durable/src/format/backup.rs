@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::rows::reminders::Scheduled;
 use super::rows::streams::StoredEvent;
 use super::rows::turns::{CallTypes, Receipt};
+use super::schema::Accepted;
 
 pub(crate) const MAGIC: &[u8] = b"clusterluck durable backup\n";
 
@@ -21,7 +22,7 @@ pub(crate) const MAGIC: &[u8] = b"clusterluck durable backup\n";
 pub(crate) const FORMAT: u32 = 1;
 
 /// A backup's format is the version of its store. Format 2 adds values with field names, and the records after `End`. Formats 3 and 4
-/// have runs of workflows that the release before would misread, and format 4 has signatures. Format 5 adds feeds, and format 6 tombstones.
+/// have runs of workflows that the release before would misread, and format 4 has signatures. Format 5 adds feeds, and format 6 tombstones and schemas.
 /// Format 6 has runs that release 0.1.6 would misread.
 pub(crate) const NEWEST_FORMAT: u32 = shards::STORE_VERSION;
 
@@ -95,6 +96,11 @@ pub(crate) enum Record {
         life_ms: Option<u64>,
         number: u64,
     },
+    /// What one shard has accepted under a name.
+    Schema {
+        name: String,
+        accepted: Accepted,
+    },
 }
 
 /// The contents of a backup.
@@ -129,6 +135,7 @@ impl Contents {
             | Record::Garbage { .. }
             | Record::Stream { .. }
             | Record::Tombstone { .. }
+            | Record::Schema { .. }
             | Record::Feed { .. } => {}
         }
     }

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use genserver::{System, Wire};
 use values::cbor::{self, Form};
 use values::signature::Structure;
-use values::stored::{self, Place, forms};
+use values::stored::forms::{self, RewriteFn};
+use values::stored::{self, Place};
 
 use crate::build_id::build_of_type;
 use crate::format::given;
@@ -15,9 +16,10 @@ pub(crate) struct ValueType {
     pub(crate) tag: &'static str,
     pub(crate) version: u16,
     pub(crate) structure: fn() -> Structure,
+    pub(crate) stored_structure: fn() -> Structure,
+    pub(crate) rewrite_as: RewriteFn,
     build: fn() -> u64,
     merge: fn(&System, &Register, &Put) -> Result<Option<Bytes>, String>,
-    rewrite: fn(&[u8]) -> Option<Bytes>,
     put: PutOfGiven,
     current: fn(&System, &Register) -> Option<Bytes>,
     of_body: fn(&[u8]) -> Option<Bytes>,
@@ -27,14 +29,14 @@ type PutOfGiven = fn(&System, &[u8]) -> Result<(Put, Bytes), String>;
 
 impl ValueType {
     pub(crate) fn of<T: Wire>() -> Self {
-        let rewrite = |named: &[u8]| Some(forms::rewrite::<T>(named, Form::of(named)).ok()?.0);
         Self {
             tag: T::TAG,
             version: T::VERSION,
             structure: Structure::of::<T>,
             build: build_of_type::<T>,
             merge: merge::<T>,
-            rewrite,
+            stored_structure: || Structure::of_stored::<T>(&|_| [Structure::Any, Structure::Any]),
+            rewrite_as: forms::rewrite::<T>,
             put: put::<T>,
             current: current::<T>,
             of_body: |body| stored::encode(&values::body::decode::<T>(body).ok()?).ok(),
@@ -90,7 +92,7 @@ impl ValueType {
 
     /// A value as this type writes it.
     pub(crate) fn rewrite(self, system: &System, named: &[u8]) -> Option<Bytes> {
-        system.scope(|| (self.rewrite)(named))
+        Some(system.scope(|| (self.rewrite_as)(named, Form::of(named))).ok()?.0)
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use genserver::Tagged;
 use keyed::Key;
+use values::cbor::Form;
 use values::stored::{self, Tree};
 
 use super::reading::{Element, Imported};
@@ -94,7 +95,12 @@ impl Shard<'_> {
 
     fn is_same_element(&self, stored: &Bytes, element: &Element) -> bool {
         let current = |value: &[u8]| {
-            let written = contain(|| self.leader.node.system.scope(|| (element.of.current)(value)));
+            let written = contain(|| {
+                self.leader
+                    .node
+                    .system
+                    .scope(|| Ok::<_, String>((element.of.rewrite)(value, Form::Readable)?.0))
+            });
             stored::decode(&written.ok()?.ok()?).ok().map(sorted)
         };
         *stored == element.value || current(stored).is_some_and(|old| Some(old) == current(&element.value))

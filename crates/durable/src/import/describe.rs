@@ -12,10 +12,10 @@ use values::cbor::Form;
 use values::signature::Structure;
 use values::stored::{self, Tree};
 
-use super::foreign::Foreign;
 use super::{CollectionTarget, Target, Written, registers};
 use crate::collections::row_type::RowType;
 use crate::error::Error;
+use crate::foreign::Foreign;
 use crate::format::encoding::ordered;
 use crate::format::registers::KIND_PREFIX;
 use crate::format::rows::collections::Header;

@@ -11,10 +11,10 @@ use values::cbor::Form;
 use values::stored::{self, Tree, Value, forms};
 
 use super::describe::idle_server;
-use super::foreign::Foreign;
 use super::{ImportRow, Rejection};
-use crate::collections::row_type::RowType;
+use crate::collections::row_type::{RowType, UNKNOWN_ROWS};
 use crate::error::Error;
+use crate::foreign::Foreign;
 use crate::format::given::no_unknown_field;
 use crate::format::rows::collections::Header;
 use crate::format::rows::transactions::Values;
@@ -217,8 +217,6 @@ fn reason(error: &JsonError) -> String {
     }
 }
 
-pub(super) const UNKNOWN_ROWS: &str =
-    "the type of this collection is unknown: derive `Wire` for each struct that contains it";
 /// What an entry of an index takes besides its value: it has its key twice.
 const INDEX_ENTRY_BYTES: usize = 256;
 /// What a turn writes besides a value: the row's key, and a receipt.

@@ -189,7 +189,7 @@ pub(crate) fn untyped(stored: &Tagged) -> Result<(Tagged, Option<Bytes>), String
 fn built_in(value: &Tagged) -> Option<Bytes> {
     if value.is::<JsonText>() {
         let JsonText(text) = values::body::decode(&value.body).ok()?;
-        return Some(super::foreign::of_json(text).encode());
+        return Some(crate::foreign::of_json(text).encode());
     }
     ValueType::built_in(&value.tag).filter(|of| of.version == value.version)?.of_body(&value.body)
 }

@@ -8,9 +8,10 @@ use keyed::Key;
 use values::cbor::Form;
 use values::stored;
 
-use super::foreign::{self, Foreign};
 use super::{ImportRow, Rejection, Shard, Subject, describe, reading, registers};
+use crate::collections::row_type::UNKNOWN_ROWS;
 use crate::error::Error;
+use crate::foreign::{self, Foreign};
 use crate::format::registers::KIND_PREFIX;
 use crate::server::contain;
 
@@ -50,7 +51,11 @@ impl Shard<'_> {
             (Subject::Value { .. }, None) => {
                 Ok(each(rows, |row| Ok(reading::given_state(&node.system, self.kind, row)?.1)).await)
             }
-            (Subject::Row { field, .. }, Some(foreign)) => foreign.try_rows(field, rows, is_stored).await,
+            (Subject::Row { field, .. }, Some(foreign)) => {
+                foreign
+                    .try_rows(field, &Vec::from_iter(rows.iter().map(|row| row.value.clone())), is_stored)
+                    .await
+            }
             (Subject::Row { field, owner }, None) => {
                 self.try_rows((key, field), owner, rows, is_stored).await
             }
@@ -87,8 +92,10 @@ impl Shard<'_> {
         let owner = owner.clone().map_or_else(|| describe::first_state(self.leader, self.kind, key), Ok)?;
         let types = describe::row_types(system, self.kind, &owner).map_err(Error::invalid)?;
         let of = types.into_iter().find(|(path, ..)| path == field).and_then(|(.., of)| of);
-        let of = of.ok_or_else(|| Error::invalid(format_args!("`{field}`: {}", reading::UNKNOWN_ROWS)))?;
-        let read = if is_stored { of.current } else { of.value };
+        let of = of.ok_or_else(|| Error::invalid(format_args!("`{field}`: {UNKNOWN_ROWS}")))?;
+        let read = |value: &[u8]| {
+            if is_stored { Ok((of.rewrite)(value, Form::Readable)?.0) } else { (of.value)(value) }
+        };
         Ok(each(rows, |row| {
             contain(|| system.scope(|| read(&row.value))).map_err(|_| "decoding it panicked")?
         })

@@ -22,6 +22,7 @@ use crate::format::encoding::layout::Layout;
 use crate::format::rows::collections::Header;
 use crate::format::rows::indexes::Fingerprint;
 use crate::format::rows::transactions::Values;
+use crate::format::schema::StoredType;
 use crate::link::Link;
 use crate::server::{Server, contain};
 use crate::state::State;
@@ -72,6 +73,7 @@ pub(crate) struct Untyped {
     pub(super) readers: BTreeMap<(&'static str, u16), usize>,
     /// The version and the type of each state that it upgrades.
     pub(super) older: Vec<(u16, fn() -> Structure)>,
+    pub(super) upgrades: Vec<fn() -> StoredType>,
     pub(super) indexes: Vec<(String, Function)>,
     first_state: FirstState,
 }
@@ -85,6 +87,7 @@ impl Untyped {
             options: Options::new(),
             readers,
             older: Vec::new(),
+            upgrades: Vec::new(),
             indexes: Vec::new(),
             first_state: FirstState::default(),
         }
@@ -222,10 +225,8 @@ impl dyn AnyKind + '_ {
         link: &Arc<Link>,
         stored: Option<&Tagged>,
     ) -> Result<Loaded, Error> {
-        let start = Start { system, link };
-        let Some(stored) = stored else { return self.load_first(start) };
-        let reader = self.untyped().reader(stored).map_err(Unloaded::Unreadable);
-        reader.and_then(|reader| self.load_stored(start, stored, reader)).map_err(|unloaded| match unloaded {
+        let Some(stored) = stored else { return self.load_first(Start { system, link }) };
+        self.try_load(system, link, stored).map_err(|unloaded| match unloaded {
             Unloaded::Failed(error) => error,
             Unloaded::Unreadable(reason) => {
                 let (tag, version) = (encoding::tag_of(stored).to_owned(), stored.version);
@@ -237,10 +238,32 @@ impl dyn AnyKind + '_ {
         })
     }
 
-    /// The paths of the collections that this build finds in a stored state. It may have added some.
-    pub(crate) fn collections(&self, system: &System, stored: &Tagged) -> Option<Vec<String>> {
+    /// Like [`load`](Self::load), and it only returns why a state is unreadable.
+    pub(crate) fn load_stored_state(
+        &self,
+        system: &System,
+        link: &Arc<Link>,
+        stored: &Tagged,
+    ) -> Result<Loaded, String> {
+        self.try_load(system, link, stored).map_err(|unloaded| match unloaded {
+            Unloaded::Failed(error) => error.to_string(),
+            Unloaded::Unreadable(reason) => reason,
+        })
+    }
+
+    fn try_load(&self, system: &System, link: &Arc<Link>, stored: &Tagged) -> Result<Loaded, Unloaded> {
+        link.later_names
+            .iter()
+            .try_for_each(|names| names.check_state(stored))
+            .map_err(Unloaded::Unreadable)?;
+        let reader = self.untyped().reader(stored).map_err(Unloaded::Unreadable)?;
+        self.load_stored(Start { system, link }, stored, reader)
+    }
+
+    /// The collections that this build finds in a stored state, by their paths. It may have added or renamed some.
+    pub(crate) fn collections(&self, system: &System, stored: &Tagged) -> Option<Vec<(String, Header)>> {
         let (encoded, _) = self.rewrite(system, stored, Form::Compact).ok()?;
-        Some(Header::all_in(&stored::decode(&encoded).ok()?).into_iter().map(|(path, _)| path).collect())
+        Some(Header::all_in(&stored::decode(&encoded).ok()?))
     }
 
     /// Reads a stored state, and returns its values in the indexes. So these never depend on a field that is not stored.

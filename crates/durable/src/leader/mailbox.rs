@@ -106,7 +106,10 @@ pub(crate) fn admit(leader: &Arc<Leader>, job: Job) {
         Ok(kind) => kind.options().mailbox,
         // Messages to a misspelt kind fail too, and a kind that no build has any more leaves its keys behind.
         Err(_) if job.is_discard() || job.call.message.is::<Delete>() => 1,
-        Err(error) => return wire::reply(Err(error)).send(job.responder),
+        Err(error) => {
+            let cause = leader.node.client.admission.error().unwrap_or(error);
+            return Reply::Retry { leader: None, cause }.send(job.responder);
+        }
     };
     let mut state = leader.state();
     let abandoned = state.mailboxes.take_first_abandoned(&job.call.key);

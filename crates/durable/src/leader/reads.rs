@@ -48,6 +48,16 @@ impl Found {
         )
     }
 
+    /// Fails the read if `check` rejects one of its values.
+    pub(crate) fn checking(self, check: impl Fn(&[u8]) -> Result<(), String> + Send + 'static) -> Self {
+        let Self::Later(reading, keys, reply) = self else { return self };
+        let checked = move |page: Page| match page.rows.iter().try_for_each(|(_, value)| check(value)) {
+            Ok(()) => reply(page),
+            Err(reason) => Reply::Failed(Error::invalid(reason)),
+        };
+        Self::Later(reading, keys, Box::new(checked))
+    }
+
     /// The first values of a span that has `count` rows.
     pub(crate) fn dense(
         state: &State,

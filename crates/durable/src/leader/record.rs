@@ -88,10 +88,16 @@ impl TurnRecord {
     fn plan_with<'a>(
         self,
         leader: &Leader,
-        state: &State,
+        state: &mut State,
         (key, replaced): (&'a Key, &Replaced),
         outgoing: Outgoing,
     ) -> Planned<'a> {
+        // Already now, because another leader may apply the record.
+        if matches!(self.fate, StateFate::Written { .. })
+            && let Some(write) = state.schemas.note_write(&leader.node, key.kind())
+        {
+            leader.submit(state, vec![write], []);
+        }
         let mut indexed = indexes::Planned::default();
         let mut emitted = state.streams.plan(leader.view(), &state.gate, key, &self.events);
         match &self.fate {
@@ -144,6 +150,7 @@ impl Planned<'_> {
         }
         if !record.writes.is_empty() {
             state.followers.wake(key);
+            state.migrations.note_change(key);
         }
         if record.writes.iter().any(|(row, value)| value.is_none() || collections::is_garbage(row)) {
             state.unreadable.forget(key);

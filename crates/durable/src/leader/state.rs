@@ -15,9 +15,11 @@ use crate::books::inboxes::{Inboxes, WaitingCalls};
 use crate::books::indexes::Indexes;
 use crate::books::items::Marks;
 use crate::books::locks::Locks;
+use crate::books::migrations::Migrations;
 use crate::books::outbox::Outbox;
 use crate::books::problems::{Failures, Overdue, Unreadable};
 use crate::books::registers::Feed;
+use crate::books::schemas::Schemas;
 use crate::books::streams::Streams;
 use crate::books::timers::Timers;
 use crate::books::transactions::Running;
@@ -40,6 +42,8 @@ pub(crate) struct State {
     pub(crate) followers: Followers,
     pub(crate) indexes: Indexes,
     pub(crate) streams: Streams,
+    pub(crate) schemas: Schemas,
+    pub(crate) migrations: Migrations,
     pub(crate) locks: Locks,
     pub(crate) transactions: Running,
     /// The keys that are in a step of a put-back. Their staged rows must not expire now.
@@ -77,6 +81,8 @@ impl State {
             followers: Followers::default(),
             indexes: Indexes::load(term, &gate)?,
             streams,
+            schemas: Schemas::load(term, &gate)?,
+            migrations: Migrations::default(),
             locks: Locks::load(term, &gate)?,
             transactions: Running::load(term, &gate)?,
             putting_back: BTreeSet::new(),

@@ -147,7 +147,7 @@ impl<S: GenServer + Wire> Server<S> {
     /// [`SpawnError`]
     pub fn declare(self, node: &Service, kind: Kind<S>) -> Result<(), SpawnError> {
         self.check(&kind)?;
-        node.node().add_kind(self.name, Arc::new(kind.rolling_back_on_err()))
+        node.node().add_kind(self.name, Arc::new(kind.rolling_back_on_err().with_schema()))
     }
 }
 

@@ -180,8 +180,7 @@ pub(crate) fn examine(node: &Node, kind: &dyn AnyKind, key: &Key, state: &Tagged
 
 /// The collections of a state, by their paths.
 fn headers(state: &Tagged) -> BTreeMap<String, Header> {
-    let tree = Header::may_be_in(&state.body).then(|| encoding::tree_of(state)).flatten();
-    tree.iter().flat_map(Header::all_in).collect()
+    Header::all_of(state).into_iter().collect()
 }
 
 fn register(state: &Tagged) -> Result<Register, Error> {

@@ -104,6 +104,7 @@ fn layout(row: Row) -> Option<Layout> {
         | Row::Received
         | Row::StreamHead
         | Row::Backfill
+        | Row::Schema
         | Row::Term
         | Row::Event => None,
     }

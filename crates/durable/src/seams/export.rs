@@ -16,6 +16,7 @@ use shards::{History, KeyHash, Replayed, Transfer, encode};
 use values::stored::{self, Tree, Value};
 
 use crate::error::Error;
+use crate::foreign;
 use crate::format::backup::Record;
 use crate::format::encoding::layout::Layout;
 use crate::format::encoding::{self, ordered};
@@ -24,7 +25,7 @@ use crate::format::rows::collections::Header;
 use crate::format::rows::transactions::{Prepared, decision};
 use crate::format::rows::{self, Expiring, Row, Write, turns};
 pub use crate::format::selection::Selection;
-use crate::import::{foreign, registers};
+use crate::import::registers;
 use crate::past::PastError;
 use crate::restore::{Frames, RestoreError};
 

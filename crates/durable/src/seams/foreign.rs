@@ -1,6 +1,7 @@
 //! Servers and callers in other languages, which check their own types.
 
 use genserver::{Callers, Cx, GenServer, JsonFailure, JsonRequest, Wire};
+use values::signature::Structure;
 use values::stored::Value;
 
 use crate::client::call::DurableCall;
@@ -11,8 +12,10 @@ pub use crate::collections::is_named_form;
 use crate::effects::{self, Effect, Effects};
 use crate::error::{Error, SpawnError};
 use crate::feed::Feed;
+use crate::foreign::{self, Foreign};
+pub use crate::format::migration::Rewrite;
 use crate::format::rows::changes::Subject;
-use crate::import::foreign::Foreign;
+use crate::format::schema::{Schema, Sort, StoredType};
 use crate::kind::Kind;
 use crate::server::JsonCheck;
 use crate::store::Store;
@@ -33,11 +36,16 @@ pub trait ForeignKind: Sized {
     where
         F: Future<Output = Result<(), JsonFailure>> + Send + 'static;
 
-    /// For servers in other languages, whose types only they can describe and check. `src/import/foreign.rs` has the requests.
+    /// For servers in other languages, whose types only they can describe and check. `src/foreign.rs` has the requests.
     #[must_use]
     fn import_through<F>(self, ask: impl Fn(String) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<String, JsonFailure>> + Send + 'static;
+
+    /// Gives the store the types of a kind in Python: its version, those that it upgrades, and the JSON of its state's [`Structure`].
+    ///
+    /// Its servers must handle [`Rewrite`].
+    fn described(self, version: u32, upgrades: Vec<u32>, structure_json: &str) -> Result<Self, Error>;
 }
 
 impl<S: GenServer + Wire> ForeignKind for Kind<S> {
@@ -61,6 +69,16 @@ impl<S: GenServer + Wire> ForeignKind for Kind<S> {
         F: Future<Output = Result<String, JsonFailure>> + Send + 'static,
     {
         self.resource(Foreign(Box::new(move |request| Box::pin(ask(request)))))
+    }
+
+    fn described(mut self, version: u32, upgrades: Vec<u32>, structure_json: &str) -> Result<Self, Error> {
+        let of = |version, structure| StoredType { tag: foreign::TAG.to_owned(), version, structure };
+        let current = of(version, serde_json::from_str(structure_json).map_err(Error::invalid)?);
+        // Each converts into the next version, so those before a gap are of no use.
+        let usable = (1..version).rev().take_while(|old| upgrades.contains(old));
+        let upgrades = usable.map(|old| of(old, Structure::Any)).collect();
+        self.options_mut().schema = Some(Schema { sort: Sort::Python, current, upgrades });
+        Ok(self)
     }
 }
 

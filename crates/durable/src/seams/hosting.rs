@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::select_ok;
 use genserver::{Cx, GenServer, Wire};
 use netkernel::NodeId;
+use shards::OpenError;
 
 pub use crate::build_id::build_of_program;
 pub use crate::client::barrier::{InTurn, with_requests, without_requests};
@@ -16,8 +17,10 @@ pub use crate::effects::tombstones::{leave_tombstone, read_tombstone};
 use crate::error::{Error, SpawnError};
 use crate::kind::Kind;
 use crate::names;
+use crate::program::workflow_schema;
 use crate::service::Service;
 use crate::stream::Stream;
+pub use crate::verdict::WORKFLOW_PREFIX;
 
 /// Declarations by names that are known only at run time.
 pub trait HostingService {
@@ -31,6 +34,11 @@ pub trait HostingService {
     /// Lets `how` handle the reminders and stored messages of the kinds with this prefix that this node does not run. Calls to them
     /// still fail. Its server leaves memory after each turn.
     fn stand_in<S: GenServer + Wire>(&self, prefix: &'static str, how: Kind<S>);
+
+    /// For declarations after the store was opened. On a node that is alone it waits for the store's verdict, as `open` does.
+    ///
+    /// Until the program `is_complete`, it may still declare a stored kind. A new kind beside that is then held, and is no error.
+    fn confirm(&self, is_complete: bool) -> impl Future<Output = Result<(), OpenError>> + Send;
 }
 
 impl HostingService for Service {
@@ -45,6 +53,10 @@ impl HostingService for Service {
     fn stand_in<S: GenServer + Wire>(&self, prefix: &'static str, how: Kind<S>) {
         self.node().add_stand_in(prefix, Arc::new(how));
     }
+
+    async fn confirm(&self, is_complete: bool) -> Result<(), OpenError> {
+        self.await_verdict(is_complete).await
+    }
 }
 
 /// The build of a kind.
@@ -52,11 +64,20 @@ pub trait HostingKind: Sized {
     /// Names the build that the node reports for this kind, in place of the hash of the program's file.
     #[must_use]
     fn build_id(self, id: &str) -> Self;
+
+    /// Has the store remember its name, as that of a workflow.
+    #[must_use]
+    fn of_workflow(self) -> Self;
 }
 
 impl<S: GenServer + Wire> HostingKind for Kind<S> {
     fn build_id(mut self, id: &str) -> Self {
         self.options_mut().build = Some(id.to_owned());
+        self
+    }
+
+    fn of_workflow(mut self) -> Self {
+        self.options_mut().schema = Some(workflow_schema());
         self
     }
 }

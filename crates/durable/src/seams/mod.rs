@@ -10,9 +10,11 @@
 //! | [`hosting`] | running an engine on the store | workflows, workers, HTTP, Python |
 //! | [`foreign`] | servers in other languages | Python |
 //! | [`tools`], [`export`], [`import`], [`times`] | reading and writing without a program's types | the command line, HTTP, Python |
+//! | [`checking`] | reading a store with the types of a new build | the umbrella, Python |
 //! | [`testing`] | what a test may know of a node | the umbrella's test clock |
 
 pub mod absence;
+pub mod checking;
 pub mod export;
 pub mod foreign;
 pub mod hosting;

@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use keyed::Key;
 use serde::de::DeserializeOwned;
+use values::stored::{self, Value};
 
 use crate::client::backup::Backup;
 use crate::client::caller::Caller;
 use crate::client::query::Query;
 use crate::client::scan::Keys;
 use crate::error::Error;
+use crate::format::import::{Action, Batch, ImportRow, Outcome, Subject};
+use crate::format::migration::{Migrate, Migration};
 use crate::format::rows::Expiring;
 use crate::format::selection::Selection;
 use crate::format::wire::Operation;
@@ -33,6 +36,23 @@ pub trait ToolsCaller {
         method: Option<String>,
     ) -> impl Future<Output = Result<String, Error>> + Send;
 
+    /// Begins or continues a [migration](crate::Durable::migrate) or a count, and returns its progress after a moment.
+    ///
+    /// `run` is random, and the same until the result [is done](Migration::is_done).
+    fn poll_migration(
+        &self,
+        kind: &str,
+        run: u64,
+        only_counts: bool,
+    ) -> impl Future<Output = Result<Migration, Error>> + Send;
+
+    /// Stored values of a key's collection in their current type. One that this cannot read stays as it is.
+    fn current_rows(
+        &self,
+        subject: (&str, &str, &str),
+        values: Vec<Value>,
+    ) -> impl Future<Output = Vec<Value>> + Send;
+
     /// Executes an encoded [`Batch`](super::import::Batch), and returns the encoded [`Outcome`](super::import::Outcome) of each row. After an error some rows may have taken effect.
     fn import(&self, batch: &[u8], within: Duration) -> impl Future<Output = Result<Vec<u8>, Error>> + Send;
 }
@@ -45,6 +65,30 @@ impl ToolsCaller for Caller {
     async fn describe_import(&self, kind: &str, key: &str, method: Option<String>) -> Result<String, Error> {
         let key = Key::new(kind, key)?;
         self.0.ask_about(&key, &Operation::DescribeImport { key: key.clone(), method }).await
+    }
+
+    async fn poll_migration(&self, kind: &str, run: u64, only_counts: bool) -> Result<Migration, Error> {
+        self.0.poll_migration(Migrate { kind: kind.to_owned(), run, only_counts }).await
+    }
+
+    async fn current_rows(&self, (kind, key, field): (&str, &str, &str), values: Vec<Value>) -> Vec<Value> {
+        let row = |value| ImportRow {
+            key: key.to_owned(),
+            value: stored::encode(value).unwrap_or_default(),
+            ..ImportRow::default()
+        };
+        let action =
+            Action::Read { subject: Subject::Row { field: field.to_owned(), owner: None }, is_stored: true };
+        let batch =
+            Batch { kind: kind.to_owned(), action, is_dry_run: true, rows: values.iter().map(row).collect() };
+        let Ok(outcomes) = self.send_batch(batch, self.0.deadline(Some(CONVERTED_WITHIN))).await else {
+            return values;
+        };
+        let current = |(value, outcome)| match outcome {
+            Outcome::Read(written) => stored::decode(&written).unwrap_or(value),
+            _ => value,
+        };
+        values.into_iter().zip(outcomes).map(current).collect()
     }
 
     async fn import(&self, batch: &[u8], within: Duration) -> Result<Vec<u8>, Error> {
@@ -90,3 +134,6 @@ impl ToolsKeys for Keys {
         Ok(keys)
     }
 }
+
+/// An operator must see the rows also if no node has their kind, or its threads hang.
+const CONVERTED_WITHIN: Duration = Duration::from_secs(1);

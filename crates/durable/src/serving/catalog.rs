@@ -16,7 +16,7 @@ use crate::leader::Leader;
 pub(crate) async fn answer(leader: Arc<Leader>, responder: Responder) -> Result<(), Broken> {
     let mut kinds = Vec::new();
     let info = |name: &str, is_spawned, has_keys| {
-        let declared = leader.node.kind(name).ok();
+        let declared = leader.node.declared_kind(name);
         let declared = declared.iter().flat_map(|kind| kind.indexes()).map(|name| (name.to_owned(), false));
         let state = leader.state();
         let is_complete = |index: &str| state.indexes.complete(&leader.node, (name, index), None).is_some();
@@ -26,7 +26,7 @@ pub(crate) async fn answer(leader: Arc<Leader>, responder: Responder) -> Result<
             indexes.into_iter().map(|(name, is_complete)| IndexInfo { name, is_complete }).collect();
         KindInfo { name: name.to_owned(), is_spawned, has_keys, indexes }
     };
-    add_kinds(&mut kinds, leader.node.kinds().iter().map(|name| info(name, true, false)).collect());
+    add_kinds(&mut kinds, leader.node.declared_kinds().iter().map(|name| info(name, true, false)).collect());
     let (mut from, end) = (state_row(""), end_of(&state_row("")));
     while let Some((row, _)) = leader.first(from, &end).await?.filter(|_| kinds.len() < KINDS_MAX) {
         let key = leader.term.health.parsed(parse_state(&row))?;

@@ -63,7 +63,9 @@ impl Leaders {
     /// An election counts too.
     pub(crate) fn is_busy(&self) -> bool {
         let leaders = self.all();
-        leaders.is_empty() || leaders.iter().any(|leader| outlook::is_busy(leader))
+        leaders.is_empty()
+            || self.node.client.admission.holds_any()
+            || leaders.iter().any(|leader| outlook::is_busy(leader))
     }
 
     pub(crate) async fn next_due(
@@ -78,6 +80,14 @@ impl Leaders {
     }
 
     pub(crate) fn report(&self, status: &mut Status) {
+        if let Some(problem) = self.node.client.admission.problem() {
+            status.problems.retain(|problem| !matches!(problem, Problem::MissingKind { .. }));
+            // Without any leader, the node's other problems say more.
+            let has_leader = status.shards.iter().any(|shard| shard.is_serving);
+            status.problems.extend(
+                Some(problem).filter(|problem| has_leader || matches!(problem, Problem::Refused { .. })),
+            );
+        }
         for leader in self.all() {
             let state = leader.state();
             if state.is_over() {
@@ -107,11 +117,12 @@ impl Leaders {
 
 impl Application for Leaders {
     fn kinds(&self) -> Vec<String> {
-        self.node.kinds()
+        // A node that has nothing leads last, whatever the others lack.
+        if self.node.client.admission.is_refused() { Vec::new() } else { self.node.kinds() }
     }
 
     fn kind_versions(&self) -> Vec<String> {
-        self.node.kind_versions()
+        if self.node.client.admission.is_refused() { Vec::new() } else { self.node.kind_versions() }
     }
 
     fn lead(&self, term: Leadership) -> Result<Arc<dyn Serving>, Broken> {

@@ -17,7 +17,7 @@ use crate::registers::{feed, merging};
 use crate::reminders::failing;
 use crate::streams::readers as stream_readers;
 use crate::transactions::{home, locks};
-use crate::{consumers as consumer, import, indexes};
+use crate::{consumers as consumer, import, indexes, migration, schemas};
 
 pub(super) fn admit(leader: &Arc<Leader>, operation: Operation, trailer: &[u8], responder: Responder) {
     // Calls wait in their mailboxes. All else would pile up at the gate of a leader that has lost its quorum.
@@ -133,6 +133,8 @@ fn execute(leader: &Arc<Leader>, operation: Operation, trailer: &[u8], responder
             leader.spawn(import::describe(owned(), (key, method), responder));
         }
         Operation::Import(batch) => leader.spawn(import::execute(owned(), batch, responder)),
+        Operation::Schemas(request) => leader.spawn(schemas::answer(owned(), request, responder)),
+        Operation::Migrate(migrate) => leader.spawn(migration::answer(owned(), migrate, responder)),
         Operation::Catalog => leader.spawn(catalog::answer(owned(), responder)),
         Operation::Transact { parts, identity } => {
             home::begin(leader, (parts, &identity), trailer, responder);

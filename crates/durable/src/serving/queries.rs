@@ -12,6 +12,7 @@ use shards::rows::{Page, Span};
 
 use crate::activity::Activity;
 use crate::books::Cached;
+use crate::foreign::Foreign;
 use crate::format::encoding;
 use crate::format::rows::reminders::{Scheduled, parse_scheduled, scheduled};
 use crate::format::rows::turns::{named_receipt, state};
@@ -20,6 +21,7 @@ use crate::format::wire::{Details, Reply};
 use crate::leader::reads::{self, Found};
 use crate::leader::{Leader, State};
 use crate::status::{Inspected, Pending};
+use crate::turns::converting::{Converter, convertible};
 
 pub(super) fn scan(
     leader: &Arc<Leader>,
@@ -36,8 +38,14 @@ pub(super) fn scan(
         }
         Reply::done(&page)
     };
+    let kind = prefix.split('/').next().filter(|_| with_states);
+    let later_names = kind.and_then(|kind| leader.state().schemas.later_names(&leader.node, kind));
     let find = move |state: &State, _: &Cached<'_>| {
-        Ok(Found::Later(Box::new(state.gate.read(span.clone(), limit)), usize::MAX, Box::new(reply)))
+        let found = Found::Later(Box::new(state.gate.read(span.clone(), limit)), usize::MAX, Box::new(reply));
+        let Some(names) = later_names.clone() else { return Ok(found) };
+        Ok(found.checking(move |row| {
+            postcard::from_bytes::<Expiring<Tagged>>(row).map_or(Ok(()), |row| names.check_state(&row.value))
+        }))
     };
     reads::answer(leader, find, responder);
 }
@@ -52,7 +60,7 @@ pub(super) async fn inspect(leader: Arc<Leader>, key: Key, responder: Responder)
     Ok(())
 }
 
-async fn inspected(leader: &Leader, key: &Key) -> Result<Reply, Broken> {
+async fn inspected(leader: &Arc<Leader>, key: &Key) -> Result<Reply, Broken> {
     let (term, prefix, mut pending) = (&leader.term, scheduled(key), Vec::new());
     let (mut details, mut spare_bytes) = (Details::default(), MESSAGES_BYTES_MAX);
     let mut span = Span::new(prefix.clone(), rows::end_of(&prefix));
@@ -83,11 +91,22 @@ async fn inspected(leader: &Leader, key: &Key) -> Result<Reply, Broken> {
         }
         span.advance(page.next);
     }
-    let (state, collections) = stored.map(|stored| leader.node.show(key, &stored.value)).unzip();
+    let stored = match stored {
+        Some(stored) => Some(upgraded_by_its_class(leader, key, &stored.value).await.unwrap_or(stored.value)),
+        None => None,
+    };
+    let (state, collections) = stored.map(|stored| leader.node.show(key, &stored)).unzip();
     details.collections = collections.unwrap_or_default();
     let (shard, node) = (term.shard, leader.node.system.node().clone());
     let inspected = Inspected { shard, leader: node, state, pending, collections: Vec::new() };
     Ok(Reply::done(&(inspected, details)))
+}
+
+/// A state of another language in its current type. An operator must see the key also if that language's threads hang.
+async fn upgraded_by_its_class(leader: &Arc<Leader>, key: &Key, stored: &Tagged) -> Option<Tagged> {
+    let kind = convertible(leader, key.kind()).ok().filter(|kind| Foreign::of(&**kind).is_some())?;
+    let converter = Converter { leader, kind: &*kind, key };
+    Some(tokio::time::timeout(UPGRADED_WITHIN, converter.current(stored, None)).await.ok()?.ok()?.value)
 }
 
 /// The tag and the JSON of a stored message. A server in another language stores JSON, with its own tag inside.
@@ -124,3 +143,4 @@ const ROWS_MAX: usize = 1_000;
 /// More than the reminders of a key, so that the first of its messages show too.
 const PENDING_MAX: usize = 300;
 const MESSAGES_BYTES_MAX: usize = 256 << 10;
+const UPGRADED_WITHIN: Duration = Duration::from_secs(1);

@@ -77,7 +77,9 @@ impl Splitting for Leaders {
             | Operation::Flush(_)
             | Operation::Import(_)
             | Operation::ReadFeed { .. }
-            | Operation::ScanFeed { .. } => Addressee::AllKeys,
+            | Operation::ScanFeed { .. }
+            | Operation::Schemas(_)
+            | Operation::Migrate(_) => Addressee::AllKeys,
         }
     }
 }
@@ -119,6 +121,7 @@ fn owner_of(row: &[u8], kinds: &BTreeMap<u64, String>, is_target: bool) -> Optio
         | Row::SlotReceipt
         | Row::StreamHead
         | Row::Event
+        | Row::Schema
         | Row::Term => Some(Owner::Both),
     }
 }

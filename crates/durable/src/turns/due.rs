@@ -18,6 +18,9 @@ impl Active {
         if self.leader.term.is_read_only {
             return Ok(false);
         }
+        if self.leader.node.client.admission.holds_any() && self.leader.node.kind(self.key.kind()).is_err() {
+            Box::pin(self.leader.node.client.admission.emptied()).await;
+        }
         let woken_ms = woken_ms.max(self.woken_ms);
         // The clock may have gone back since the key was woken.
         let until_ms = if woken_ms > 0 { woken_ms.min(self.leader.term.clock.now().earliest_ms) } else { 0 };

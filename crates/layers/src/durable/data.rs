@@ -11,7 +11,7 @@ use control::{
     ListDurableKeys, LogPage, PAGE_ITEMS_MAX, QueryIndex, ReadCatalog, ReadRows, ReadStream, RemoveConsumer,
     RescanFeed, RowPage, Selection, SkipEvent, StoreCatalog, StreamInfo,
 };
-use durable::seams::tools::{JsonBounds, ToolQuery};
+use durable::seams::tools::{JsonBounds, ToolQuery, ToolsCaller};
 use durable::{Catalog, Error, Event, Follower, Query, Value};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -54,13 +54,18 @@ impl DurableLayer {
         if self.collection(&kind, &key, &field).await?.is_none() {
             return Err(invalid(format_args!("`{kind}/{key}` has no stored state")));
         }
-        page::<Value>(self.service.caller().kind::<()>(&kind).rows(&key, &field), selection).await
+        let caller = self.service.caller();
+        let (rows, next) = page::<Value>(caller.kind::<()>(&kind).rows(&key, &field), selection).await?;
+        let (keys, values): (Vec<_>, _) = rows.into_iter().unzip();
+        Ok(row_page(keys.into_iter().zip(caller.current_rows((&kind, &key, &field), values).await), next))
     }
 
     async fn query_index(self: Arc<Self>, command: QueryIndex) -> Result<RowPage, Failure> {
         let QueryIndex { kind, index, selection } = command;
         names::check_index(&self.catalog().await?, &kind, &index)?;
-        page::<String>(self.service.caller().kind::<()>(&kind).index(&index), selection).await
+        let (rows, next) =
+            page::<String>(self.service.caller().kind::<()>(&kind).index(&index), selection).await?;
+        Ok(row_page(rows, next))
     }
 
     async fn follow_log(self: Arc<Self>, command: FollowLog) -> Result<LogPage, Failure> {
@@ -172,7 +177,11 @@ impl Room {
     }
 }
 
-async fn page<V>(mut query: Query<Value, V>, selection: Selection) -> Result<RowPage, Failure>
+/// Some rows with their keys in JSON, and the cursor of the next.
+async fn page<V>(
+    mut query: Query<Value, V>,
+    selection: Selection,
+) -> Result<(Vec<(String, V)>, Option<String>), Failure>
 where
     V: DeserializeOwned + Display,
 {
@@ -185,15 +194,22 @@ where
         query = query.after(&after);
     }
     let mut query = ToolQuery::new(query, JsonBounds { prefix, from, to, is_literal: false });
-    let (mut page, mut room) = (RowPage::default(), Room::new(limit));
+    let (mut rows, mut room) = (Vec::new(), Room::new(limit));
     while room.is_left() {
-        let Some((key, value)) = query.next().await.map_err(failure)? else { return Ok(page) };
-        page.rows.push((key.key_text(), room.take(value.to_string())));
+        let Some((key, value)) = query.next().await.map_err(failure)? else { return Ok((rows, None)) };
+        room.count(value.to_string().len());
+        rows.push((key.key_text(), value));
     }
     let cursor = query.cursor();
     // An error belongs to the next page.
-    page.next = if matches!(query.next().await, Ok(None)) { None } else { cursor };
-    Ok(page)
+    Ok((rows, if matches!(query.next().await, Ok(None)) { None } else { cursor }))
+}
+
+fn row_page(rows: impl IntoIterator<Item = (String, impl Display)>, next: Option<String>) -> RowPage {
+    let mut page = RowPage::default();
+    page.rows = rows.into_iter().map(|(key, value)| (key, value.to_string())).collect();
+    page.next = next;
+    page
 }
 
 fn catalog_info(catalog: Catalog) -> StoreCatalog {

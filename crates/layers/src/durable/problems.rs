@@ -125,6 +125,21 @@ fn of_cluster(problem: &Problem) -> Option<Described> {
             format!("has replicas of {} that differ, and no quorum agrees", named(shards)),
             DIFFER,
         ),
+        Problem::Refused { reason } => (
+            "deploy-refused",
+            Severity::NotReady,
+            format!(
+                "refuses this build, which would lose or hide stored data: {}",
+                reason.replace('\n', "; ")
+            ),
+            REFUSED,
+        ),
+        Problem::Unchecked { reason } => (
+            "deploy-unchecked",
+            Severity::NotReady,
+            format!("has yet to accept the types of this build: {reason}"),
+            UNCHECKED,
+        ),
         Problem::MissingKind { kind } => (
             "kind-missing",
             Severity::Fault,
@@ -245,6 +260,9 @@ const MAY_EXIST: &str = "if other nodes have the store, start them, and give thi
 const STORE_UNKNOWN: &str =
     "start that member with the store open, or remove it if it is gone; resolve `two-stores` first";
 const NO_FOUNDER: &str = "start the missing members, or correct that setting and restart the nodes; all must name the same member as the founder";
+const REFUSED: &str =
+    "nothing was changed, and the other nodes serve: deploy a build with that line, or roll back";
+const UNCHECKED: &str = "wait; a build with new types needs a leader of every shard";
 const MISSING_KIND: &str = "spawn the same kinds on every node that opens the store";
 const FAILING: &str = "fix its handler and run `clusterluck durable retry <kind> <key>`, or drop it with `durable discard`; other keys are not affected";
 const OVERDUE: &str = "look for a slow turn or a lock on this key, or a backlog of its kind; if there is none, restart this node: the next leader runs all that is due";

@@ -175,6 +175,25 @@ impl Host {
         }
     }
 
+    /// Whether it has met its seeds, and knows no other member.
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        self.0.is_alone()
+    }
+
+    /// The version of its files. `None` unless they are open, and belong to a store.
+    #[must_use]
+    pub fn version(&self) -> Option<u32> {
+        self.0.node().ok()?.store_version()
+    }
+
+    /// Sends its next heartbeat at once, because the application's [kinds](Application::kinds) have changed.
+    pub fn announce(&self) {
+        if let Phase::Running(node) = self.0.phase() {
+            node.announce();
+        }
+    }
+
     /// Whether the data directory has files of a store, open or not. It blocks.
     #[must_use]
     pub fn has_files(&self) -> bool {

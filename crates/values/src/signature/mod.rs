@@ -30,6 +30,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::layout::Layout;
+pub use self::probe::note_collection;
 use self::read::Role;
 #[cfg(feature = "json")]
 pub use self::shape::shape_of;

@@ -2,7 +2,7 @@
 //!
 //! Fields and variants are reached by their names, so a type that validates its values hides nothing. Only the earlier elements of
 //! a tuple, and the question which fields have defaults, need samples. For a signature, a program's own `Deserialize` never gets one.
-//! It does in the readable form, which is traced only when a person asks for a description.
+//! It does in the readable form, which is traced only for a description: when a person asks, and once for each stored type.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -45,6 +45,18 @@ pub(super) struct Findings {
     pub(super) filled: Cell<Option<Result<(), Stop>>>,
     /// The [variants](untagged) of an untagged enum.
     pub(super) variants: Vec<Name>,
+    pub(super) collection: Cell<Option<Collection>>,
+}
+
+/// The name of a collection's type, and whether it is a log.
+pub(super) type Collection = (Name, bool);
+
+thread_local!(static COLLECTION: Cell<Option<Collection>> = const { Cell::new(None) });
+
+/// Says that the next thing to be deserialised is the header of a collection, whose rows are stored elsewhere.
+#[inline]
+pub fn note_collection(type_name: &'static str, is_log: bool) {
+    COLLECTION.set(Some((type_name, is_log)));
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -99,6 +111,7 @@ enum Task<'a> {
 
 impl<'a> Probe<'a> {
     pub(super) fn new(path: &'a [Step], findings: &'a Findings) -> Self {
+        COLLECTION.set(None);
         Self { findings, task: Task::Follow(path), is_variant: false }
     }
 
@@ -126,6 +139,7 @@ impl<'a> Probe<'a> {
         match self.task {
             Task::Follow([]) => {
                 let asked = Asked { by: asked.by.filter(|_| !self.is_variant), ..asked };
+                self.findings.collection.set(COLLECTION.get());
                 self.findings.asked.set(self.findings.asked.get().or(Some(asked)));
                 Err(Stop::Other)
             }

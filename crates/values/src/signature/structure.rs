@@ -1,14 +1,18 @@
-//! Describes a type for a tool that converts a file's cells into its values.
+//! Describes a type: for a tool that converts a file's cells into its values, and for the comparison of a build with a store.
 
-use serde::de::DeserializeOwned;
+use std::any::type_name;
+
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
 use super::layout::{Id, Kind, Part};
-use super::trace::{Traced, trace};
+use super::trace::{Traced, trace, trace_stored};
 use crate::assumptions::{self, reads_decimal};
 use crate::cbor::Form;
 
 /// What a type reads in the readable form. It is only a guide: the type itself decides whether a value fits.
+///
+/// A store keeps its JSON, so no name may change. Only [`of_stored`](Self::of_stored) gives the variants after `Enum`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Structure {
     /// The type looks at the data first, or is recursive or too large to be described.
@@ -48,6 +52,14 @@ pub enum Structure {
     Struct(Vec<Member>),
     /// The variants of an enum.
     Enum(Vec<Member>),
+    /// The entries of a `Log`.
+    Log(Box<Structure>),
+    /// The keys and the values of a durable `Map`.
+    Rows(Box<Structure>, Box<Structure>),
+    /// A struct that rejects unknown fields, or a tuple whose elements cannot have defaults.
+    Closed(Box<Structure>),
+    /// A field that the program has removed, and reads only to delete it.
+    Ignored,
 }
 
 /// What a date or a time consists of.
@@ -72,37 +84,96 @@ pub struct Member {
     pub names: Vec<String>,
     /// Its type.
     pub of: Structure,
+    /// A field is known to have no default. Only [`Structure::of_stored`] finds that out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_required: bool,
 }
+
+/// Describes the keys and the values of the collection whose type has this name.
+type DescribeRows<'a> = &'a dyn Fn(&'static str) -> [Structure; 2];
 
 impl Structure {
     /// That of a `T`.
     #[must_use]
     pub fn of<T: DeserializeOwned>() -> Self {
-        Self::of_traced(&trace::<T>(Form::Readable))
+        Self::of_traced(&trace::<T>(Form::Readable), &|_| [Self::Any, Self::Any])
     }
 
-    fn of_traced(traced: &Traced) -> Self {
-        Walk { traced, within: Vec::new(), nodes_left: NODES_MAX }.node(traced.layout.root)
+    /// That of a `T` with its collections and defaults.
+    #[must_use]
+    pub fn of_stored<T: DeserializeOwned>(rows: DescribeRows<'_>) -> Self {
+        Self::of_traced(&trace_stored::<T>(), rows)
+    }
+
+    /// Itself, or what is within a [`Closed`](Self::Closed).
+    #[must_use]
+    pub fn opened(&self) -> &Self {
+        if let Self::Closed(within) = self { within } else { self }
+    }
+
+    /// All its fields and variants, at any depth.
+    #[must_use]
+    pub fn members(&self) -> Vec<&Member> {
+        match self {
+            Self::Option(of) | Self::List(of) | Self::Log(of) | Self::Closed(of) => of.members(),
+            Self::Map(key, value) | Self::Rows(key, value) => [key.members(), value.members()].concat(),
+            Self::Tuple(elements) => elements.iter().flat_map(Self::members).collect(),
+            Self::Struct(members) | Self::Enum(members) => {
+                members.iter().chain(members.iter().flat_map(|member| member.of.members())).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn of_traced(traced: &Traced, rows: DescribeRows<'_>) -> Self {
+        let (nodes_left, depth_max) =
+            if traced.stored.is_some() { STORED_MAX } else { (NODES_MAX, DEPTH_MAX) };
+        Walk { traced, rows, within: Vec::new(), nodes_left, depth_max }.node(traced.layout.root)
     }
 }
 
 struct Walk<'a> {
     traced: &'a Traced,
+    rows: DescribeRows<'a>,
     /// The nodes that are being described, the outermost first.
     within: Vec<Id>,
     nodes_left: usize,
+    depth_max: usize,
 }
 
 impl Walk<'_> {
     fn node(&mut self, id: Id) -> Structure {
-        if self.within.contains(&id) || self.within.len() >= DEPTH_MAX || self.nodes_left == 0 {
+        if self.within.contains(&id) || self.within.len() >= self.depth_max || self.nodes_left == 0 {
             return Structure::Any;
         }
         self.nodes_left -= 1;
         self.within.push(id);
         let structure = self.known(id).unwrap_or_else(|| self.plain(id));
         self.within.pop();
-        structure
+        self.as_stored(id, structure)
+    }
+
+    /// Adds what only the description of a stored type has.
+    fn as_stored(&self, id: Id, mut structure: Structure) -> Structure {
+        let Some(stored) = &self.traced.stored else { return structure };
+        if let Some(&(name, is_log)) = stored.collections.get(&id) {
+            let [key, value] = (self.rows)(name).map(Box::new);
+            return if is_log { Structure::Log(value) } else { Structure::Rows(key, value) };
+        }
+        let value_type = self.traced.readers.get(&id).map(|(_, value)| *value);
+        let is_closed = match &mut structure {
+            Structure::Any if value_type == Some(type_name::<IgnoredAny>()) => return Structure::Ignored,
+            Structure::Struct(fields) => {
+                for field in fields {
+                    let mut required = stored.required.get(&id).into_iter().flatten();
+                    field.is_required = required.any(|name| field.names.iter().any(|own| own == name));
+                }
+                !self.traced.layout[id].is_open
+            }
+            Structure::Tuple(_) => value_type.is_none_or(|name| name.starts_with(['(', '['])),
+            _ => false,
+        };
+        if is_closed { Structure::Closed(structure.into()) } else { structure }
     }
 
     /// The types whose texts or fields have a meaning.
@@ -155,7 +226,8 @@ impl Walk<'_> {
     }
 
     fn member(&mut self, part: &Part<'_>) -> Member {
-        Member { names: part.names.iter().map(|name| (*name).to_owned()).collect(), of: self.node(part.of) }
+        let names = part.names.iter().map(|name| (*name).to_owned()).collect();
+        Member { names, of: self.node(part.of), is_required: false }
     }
 }
 
@@ -163,6 +235,8 @@ impl Walk<'_> {
 const NODES_MAX: usize = 20_000;
 /// A description travels in JSON, whose reader takes 128 levels. A struct needs three.
 const DEPTH_MAX: usize = 32;
+/// The nodes and the depth of a stored type. Its description shares a row with others, and has those of its rows within it.
+const STORED_MAX: (usize, usize) = (2_500, 14);
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 
 use super::layout::{Id, Kind, Layout, Part, UNKNOWN};
-use super::probe::{Asked, Findings, Name, Probe, Step, Stop};
+use super::probe::{Asked, Collection, Findings, Name, Probe, Step, Stop};
 use super::untagged;
 use crate::cbor::Form;
 
@@ -25,11 +25,25 @@ pub(super) struct Traced {
     pub(super) names: BTreeMap<Id, Name>,
     /// The types of each node's visitor and value.
     pub(super) readers: BTreeMap<Id, (Name, Name)>,
+    /// Only of a stored type.
+    pub(super) stored: Option<StoredParts>,
+}
+
+/// What only the description of a stored type has.
+#[derive(Default)]
+pub(super) struct StoredParts {
+    pub(super) collections: BTreeMap<Id, Collection>,
+    /// The fields that a struct has said it misses.
+    pub(super) required: BTreeMap<Id, Vec<Name>>,
 }
 
 /// Traces a type in either form.
 pub(super) fn trace<T: DeserializeOwned>(form: Form) -> Traced {
-    Tracer::run(deserialize::<T>, form)
+    Tracer::run(deserialize::<T>, form, None)
+}
+
+pub(super) fn trace_stored<T: DeserializeOwned>() -> Traced {
+    Tracer::run(deserialize::<T>, Form::Readable, Some(StoredParts::default()))
 }
 
 /// Whether serde reads a `T` as it reads a `Result`. No trait can tell that from all other types.
@@ -73,10 +87,11 @@ struct Tracer {
     /// The nodes whose parts are not traced yet, the outermost first.
     queue: VecDeque<(Id, Asked, Vec<Step>)>,
     bytes_left: usize,
+    stored: Option<StoredParts>,
 }
 
 impl Tracer {
-    fn run(deserialize: fn(Probe<'_>), form: Form) -> Traced {
+    fn run(deserialize: fn(Probe<'_>), form: Form, stored: Option<StoredParts>) -> Traced {
         let mut tracer = Self {
             deserialize,
             form,
@@ -85,7 +100,8 @@ impl Tracer {
             readers: BTreeMap::new(),
             known: BTreeMap::new(),
             queue: VecDeque::new(),
-            bytes_left: BYTES_MAX,
+            bytes_left: if stored.is_some() { STORED_BYTES_MAX } else { BYTES_MAX },
+            stored,
         };
         tracer.layout.root = tracer.node(&tracer.probe(&[]), Vec::new());
         while let Some((id, asked, path)) = tracer.queue.pop_front() {
@@ -94,11 +110,11 @@ impl Tracer {
             } else {
                 tracer.trace_elements(id, asked.kind.arity().unwrap_or(asked.length), &path);
             }
-            if asked.kind == Kind::Struct && form == Form::Compact {
+            if asked.kind == Kind::Struct && (form == Form::Compact || tracer.stored.is_some()) {
                 tracer.trace_defaults(id, &path);
             }
         }
-        Traced { layout: tracer.layout, names: tracer.names, readers: tracer.readers }
+        Traced { layout: tracer.layout, names: tracer.names, readers: tracer.readers, stored: tracer.stored }
     }
 
     fn probe(&self, path: &[Step]) -> Findings {
@@ -118,6 +134,11 @@ impl Tracer {
 
     fn find_or_add(&mut self, findings: &Findings, path: Vec<Step>) -> Id {
         let Some(asked) = findings.asked.get() else { return UNKNOWN };
+        if let Some((stored, collection)) = self.stored.as_mut().zip(findings.collection.get()) {
+            let id = self.layout.add(Kind::Any);
+            stored.collections.insert(id, collection);
+            return id;
+        }
         if asked.kind == Kind::Any && findings.variants.len() > 1 {
             let id = self.layout.add(Kind::Untagged);
             let part = |name: &Name| Part { names: vec![*name], ..Part::default() };
@@ -181,6 +202,9 @@ impl Tracer {
             field.is_optional = !is_required && (is_complete || self.layout[field.of].kind == Kind::Option);
         }
         self.layout[id].parts = fields;
+        if let Some(stored) = &mut self.stored {
+            stored.required.insert(id, required);
+        }
     }
 }
 
@@ -247,4 +271,6 @@ fn arguments(list: &str) -> impl Iterator<Item = &str> {
 
 /// About 300 fields and variants. Each call carries the signature of its reply, so the inner parts of a larger type stay unknown.
 const BYTES_MAX: usize = 4 << 10;
+/// About 2,500 of them.
+const STORED_BYTES_MAX: usize = 32 << 10;
 const SAMPLE_VARIANTS_MAX: usize = 16;

@@ -12,7 +12,8 @@ use crate::erased::{AnyPair, Encodable, Pair, never_differs};
 
 /// Reads a value as its type, and writes it again in a form.
 pub type Rewrite<'a> = dyn Fn(&[u8], Form) -> Result<(Bytes, Ignored), String> + 'a;
-type RewriteFn = fn(&[u8], Form) -> Result<(Bytes, Ignored), String>;
+/// The same as a function.
+pub type RewriteFn = fn(&[u8], Form) -> Result<(Bytes, Ignored), String>;
 
 /// Encodes a value, and checks that it reads back. `newest` is the form to prefer. Call it in the scope of a system.
 ///

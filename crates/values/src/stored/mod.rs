@@ -5,6 +5,7 @@
 
 mod aliases;
 pub mod defaults;
+pub mod edits;
 pub mod forms;
 mod identity;
 mod outlined;

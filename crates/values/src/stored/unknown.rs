@@ -119,6 +119,13 @@ impl Unknown {
         parts.into_iter().find_map(own_field)
     }
 
+    /// The names of all such fields.
+    pub fn fields_with_values(&self) -> BTreeSet<String> {
+        let mut parts = Vec::new();
+        with_unknown((&self.known, &self.full), &mut parts);
+        parts.into_iter().flat_map(own_fields).collect()
+    }
+
     /// The value with all its fields.
     pub fn full(&self) -> &Tree {
         &self.full
@@ -457,8 +464,12 @@ fn with_unknown<'a>(old: Old<'a>, parts: &mut Vec<Old<'a>>) {
 
 /// An unknown field of this very struct. One without a value is read as it would be if it were missing.
 fn own_field(old: Old<'_>) -> Option<String> {
-    let (Tree::Map(known), Tree::Map(full)) = old else { return None };
-    full[known.len()..].iter().find(|(_, value)| *value != Tree::Null).map(|(name, _)| name.name())
+    own_fields(old).next()
+}
+
+fn own_fields(old: Old<'_>) -> impl Iterator<Item = String> {
+    let unknown = if let (Tree::Map(known), Tree::Map(full)) = old { &full[known.len()..] } else { &[] };
+    unknown.iter().filter(|(_, value)| *value != Tree::Null).map(|(name, _)| name.name())
 }
 
 fn shape(tree: &Tree) -> Shape {

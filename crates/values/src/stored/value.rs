@@ -165,6 +165,26 @@ impl Tree {
         }
     }
 
+    /// Applies a JSON merge patch (RFC 7386): it merges maps by their names, removes the entries that are null, and replaces all else.
+    pub fn merge(&mut self, patch: Self) {
+        let Self::Map(changes) = patch else { return *self = patch };
+        let mut entries = if let Self::Map(entries) = self { std::mem::take(entries) } else { Vec::new() };
+        for (name, change) in changes {
+            let at = entries.iter().position(|(known, _)| known.name() == name.name());
+            match (at, change) {
+                (Some(at), Self::Null) => drop(entries.remove(at)),
+                (Some(at), change) => entries[at].1.merge(change),
+                (None, Self::Null) => {}
+                (None, change) => {
+                    let mut value = Self::Null;
+                    value.merge(change);
+                    entries.push((name, value));
+                }
+            }
+        }
+        *self = Self::Map(entries);
+    }
+
     /// The text of a `RawValue`, which serde_json writes as a struct.
     pub fn raw_json(&self) -> Option<&RawValue> {
         let Self::Map(entries) = self else { return None };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use durable::seams::hosting::HostingService;
+use durable::seams::hosting::{HostingKind, HostingService};
 use durable::{Caller, Schedule, Service, SpawnError};
 use genserver::Resources;
 use netkernel::host::{self, Tasks};
@@ -83,7 +83,7 @@ impl Settings {
         let store = node.caller();
         let definition = Arc::new(self.define(&store, name)?);
         node.stand_in(QUEUE_PREFIX, Retired::kind(store));
-        node.declare(&[KIND_PREFIX, name].concat(), server::kind(Arc::clone(&definition)))?;
+        node.declare(&[KIND_PREFIX, name].concat(), server::kind(Arc::clone(&definition)).of_workflow())?;
         server::start_keeper(&definition);
         Ok(())
     }

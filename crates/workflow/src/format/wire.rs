@@ -16,7 +16,7 @@ use crate::format::summary::Status;
 use crate::format::timetable::Overlap;
 
 /// A kind of workflows is stored as the durable kind with this before its name.
-pub const KIND_PREFIX: &str = "workflow:";
+pub const KIND_PREFIX: &str = durable::seams::hosting::WORKFLOW_PREFIX;
 
 /// The address of a run, without the type of its server. Only its key is stored and sent.
 pub(crate) type RunAddr = DurableAddr<AnyRun>;

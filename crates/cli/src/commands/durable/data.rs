@@ -1,20 +1,18 @@
-//! The commands of `durable` that read data: kinds, keys, collections, indexes and streams.
+//! The commands of `durable` that read data: keys, collections, indexes and streams.
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand, value_parser};
-use clusterluck::control::{self, DurableKindInfo, EventPage, IndexInfo, PAGE_ITEMS_MAX, RowPage, Selection};
+use clusterluck::control::{self, EventPage, PAGE_ITEMS_MAX, RowPage, Selection};
 
 use super::{PATIENCE, documents, exact, json_or_text};
 use crate::client::Session;
 use crate::output::Answer;
 use crate::render::json::each;
 use crate::render::table::{Cell, Table};
-use crate::render::text::{BAD, FAINT, NOTE, count, printable};
+use crate::render::text::{BAD, FAINT, count, printable};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Data {
-    /// List the kinds of durable servers, with their indexes
-    Kinds,
     /// List the stored keys of a kind, in order
     Keys {
         /// The kind of servers
@@ -123,7 +121,6 @@ impl Range {
 impl Data {
     pub(super) async fn run(self, session: &Session) -> Result<Answer> {
         match self {
-            Self::Kinds => Ok(kinds(&ask(session, control::ReadCatalog {}).await?.kinds)),
             Self::Streams => Ok(streams(&ask(session, control::ReadCatalog {}).await?.streams)),
             Self::Keys { kind, prefix, page: Page { max, after } } => {
                 let page = ask(session, control::ListDurableKeys { kind, prefix, after, limit: max }).await?;
@@ -175,24 +172,6 @@ pub(super) fn events(page: &EventPage) -> Result<Answer> {
     let subject = if page.has_more { "more events" } else { "later events" };
     text.extend(page.cursor.as_deref().map(|cursor| continuation(subject, cursor)));
     exact(&documents::Events::new(page), text)
-}
-
-fn kinds(kinds: &[DurableKindInfo]) -> Answer {
-    let index = |IndexInfo { name, is_complete, .. }: &IndexInfo| match is_complete {
-        true => name.clone(),
-        false => format!("{name} (building)"),
-    };
-    let mut table = Table::new(["kind", "spawned", "has keys", "indexes"]);
-    for kind in kinds {
-        table.whole_row([
-            kind.name.as_str().into(),
-            if kind.is_spawned { "yes".into() } else { Cell::styled("no", NOTE) },
-            if kind.has_keys { "yes" } else { "no" }.into(),
-            each(&kind.indexes, index).join(", ").into(),
-        ]);
-    }
-    let document = documents::Kinds { kinds: each(kinds, documents::Kind::new) };
-    Answer::new(document, paged(kinds.len(), "kinds", &table.to_string(), None))
 }
 
 fn streams(streams: &[control::StreamInfo]) -> Answer {

@@ -2,8 +2,8 @@
 
 use clusterluck::control::{
     CollectionInfo, ConsumerInfo, DifferenceInfo, DurableKindInfo, EventInfo, EventPage, IndexInfo, KeyPage,
-    KeysPutBack, LostShard, PastKeyInfo, PendingInfo, RowPage, ShardInfo, ShardReplica, StoreInfo, StoredKey,
-    StreamInfo,
+    KeysPutBack, LostShard, MigrationInfo, PastKeyInfo, PendingInfo, RowPage, ShardInfo, ShardReplica,
+    StoreInfo, StoredKey, StreamInfo,
 };
 use clusterluck::durable;
 use serde::{Serialize, Serializer};
@@ -104,12 +104,33 @@ document! {
     /// durable kinds
     struct Kinds { kinds: Vec<Kind> }
 
-    struct Kind(kind: &DurableKindInfo) {
+    struct Kind(kind: &DurableKindInfo, counted: Option<&MigrationInfo>) {
         name: String,
         /// Whether a shard's leader runs it.
         spawned: bool = kind.is_spawned,
         has_keys: bool,
         indexes: Vec<Index> = each(&kind.indexes, Index::new),
+        /// Its keys by the version of their type; null: it is no kind of durable servers that runs.
+        versions: Option<Vec<Version>> = counted.map(|counted| each(&counted.versions, Version::new)),
+        /// Whether only its current type is stored, so that its upgrades and aliases can go.
+        current: Option<bool> = counted.map(|counted| counted.is_current),
+    }
+
+    struct Version(counted: &(u32, u64)) {
+        version: u32 = counted.0,
+        keys: u64 = counted.1,
+    }
+
+    /// durable migrate
+    struct Migrated(migration: &MigrationInfo, is_dry_run: bool) {
+        keys: u64,
+        /// As it has found them.
+        versions: Vec<Version> = each(&migration.versions, Version::new),
+        /// The states that it has rewritten.
+        converted: u64,
+        /// The rows that it has rewritten.
+        rows: u64,
+        dry_run: bool = is_dry_run,
     }
 
     struct Index(index: &IndexInfo) {
@@ -336,6 +357,8 @@ document! {
     struct Removed { removed: bool as [true] }
     struct Skipped { skipped: bool as [true] }
     struct Rescanning { rescanning: bool as [true] }
+    struct Patched { patched: bool as [true] }
+    struct Accepted { accepted: bool as [true] }
     /// durable export
     struct Exported {
         files: Vec<ExportedFile>,

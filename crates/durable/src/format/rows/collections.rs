@@ -67,7 +67,7 @@ impl Header {
         }
     }
 
-    fn of(tree: &Tree) -> Option<Self> {
+    pub(crate) fn of(tree: &Tree) -> Option<Self> {
         let Tree::Map(entries) = tree else { return None };
         let [(Tree::Text(name), _)] = &entries[..] else { return None };
         name.starts_with('$').then(|| stored::decode(&tree.encode()).ok())?
@@ -76,6 +76,12 @@ impl Header {
     /// A quick test that is true of every state with a collection.
     pub(crate) fn may_be_in(state: &[u8]) -> bool {
         state.windows(4).any(|name| name == b"$log" || name == b"$map")
+    }
+
+    /// Like [`all_in`](Self::all_in), from its bytes.
+    pub(crate) fn all_of(state: &Tagged) -> Vec<(String, Self)> {
+        let tree = Self::may_be_in(&state.body).then(|| encoding::tree_of(state)).flatten();
+        tree.map(|tree| Self::all_in(&tree)).unwrap_or_default()
     }
 
     /// The collections of a stored state, each with the dotted path of its field.
@@ -119,12 +125,7 @@ pub(crate) fn garbage(from: &[u8], until: Bytes) -> Write {
 /// The collection in a field, of the state in this value of an `S` row.
 pub(crate) fn header_in(row: &[u8], field: &str) -> Option<Header> {
     let state = postcard::from_bytes::<Expiring<Tagged>>(row).ok()?.value;
-    let tree = Header::may_be_in(&state.body).then(|| encoding::tree_of(&state))??;
-    header_in_tree(&tree, field)
-}
-
-pub(crate) fn header_in_tree(state: &Tree, field: &str) -> Option<Header> {
-    Header::all_in(state).into_iter().find(|(path, _)| path == field).map(|(_, header)| header)
+    Header::all_of(&state).into_iter().find(|(path, _)| path == field).map(|(_, header)| header)
 }
 
 impl Collection {

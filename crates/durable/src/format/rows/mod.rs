@@ -13,6 +13,7 @@
 //! | `U`, `V` | `streams` |
 //! | `L` | `changes`: what a turn has left for the background |
 //! | `P`, `Q` | `transactions`: prepared turns and decisions |
+//! | `s` | `schemas`: the types that the store has accepted |
 //! | `t` | `terms`: the leaders that have answered a reader |
 //! | `X` shard time, key of a row | this module: the index of [`Expiring`] rows, without values |
 //!
@@ -23,6 +24,7 @@ pub(crate) mod collections;
 pub(crate) mod indexes;
 pub(crate) mod messages;
 pub(crate) mod reminders;
+pub(crate) mod schemas;
 pub(crate) mod streams;
 pub(crate) mod terms;
 pub(crate) mod transactions;
@@ -89,6 +91,7 @@ rows! {
     Mark = b'W',
     Expiry = b'X',
     Tombstone = b'Z',
+    Schema = b's',
     Term = b't',
 }
 

@@ -65,7 +65,9 @@ impl Head {
         }
         let (mut feed, deferred): (StoredFeed, _) = postcard::take_from_bytes(trailer).ok()?;
         if !deferred.is_empty() {
-            feed.deferred = postcard::from_bytes(deferred).ok()?;
+            let fingerprint;
+            (feed.deferred, fingerprint) = postcard::take_from_bytes(deferred).ok()?;
+            feed.fingerprint = postcard::from_bytes(fingerprint).unwrap_or_default();
         }
         Some(Self { feed: Some(feed), ..head })
     }
@@ -129,8 +131,7 @@ impl Head {
 
     pub(crate) fn write(&self, stream: &str) -> Write {
         let value = match &self.feed {
-            Some(feed) if feed.deferred.is_empty() => encode(&(self, feed)),
-            Some(feed) => encode(&(self, feed, &feed.deferred)),
+            Some(feed) => encode(&(self, feed, &feed.deferred, feed.fingerprint)),
             None => encode(self),
         };
         ([Row::StreamHead.prefix(), stream.as_bytes()].concat().into(), Some(value))

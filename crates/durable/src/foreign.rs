@@ -1,23 +1,25 @@
-//! Imports into a kind whose types are in another language. That language answers these requests, in JSON:
+//! Reads values for a kind whose types are in another language. That language answers these requests, in JSON:
 //!
 //! | request | reply |
 //! |---|---|
-//! | `{"describe": method or null}` | a [`Target`](super::Target) |
+//! | `{"describe": method or null}` | a [`Target`] |
 //! | `{"read": {"states": [{"version", "state", "elements": [[field, key, value]]}], "is_stored"}}` | for each state `{"Ok": [state, [[key, value]]]}` as they are stored, or `{"Err": {"element", "reason"}}` |
-//! | `{"read_rows": {"field", "values", "is_stored"}}` | for each value `{"Ok": value}`, or such an `Err` |
+//! | `{"read_rows": {"field", "values", "is_stored", "keeps_unknown"}}` | for each value `{"Ok": value}`, or such an `Err` |
+//! | `{"read_keys": {"field", "keys"}}` | for each key of a map `{"Ok": "null"}`, or such an `Err` |
 //!
 //! States, keys and values are texts of JSON. Only a stored one may have fields that its class lacks.
 
 use bytes::Bytes;
-use genserver::JsonFailure;
+use genserver::{JsonFailure, Tagged};
 use netkernel::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use values::assumptions::RAW_JSON;
 use values::stored::{self, Tree, Value};
 
-use super::{ImportRow, Rejection, Target};
 use crate::error::Error;
+use crate::format::encoding::{self, ordered};
+use crate::format::import::{ImportRow, Rejection, Target};
 use crate::format::rows::collections::Header;
 use crate::kind::AnyKind;
 
@@ -31,7 +33,8 @@ type Ask = dyn Fn(String) -> BoxFuture<'static, Result<String, JsonFailure>> + S
 enum Request<'a> {
     Describe(Option<&'a str>),
     Read { states: Vec<Given>, is_stored: bool },
-    ReadRows { field: &'a str, values: Vec<String>, is_stored: bool },
+    ReadRows { field: &'a str, values: Vec<String>, is_stored: bool, keeps_unknown: bool },
+    ReadKeys { field: &'a str, keys: Vec<String> },
 }
 
 #[derive(Serialize)]
@@ -44,11 +47,11 @@ struct Given {
 type Read = (String, Vec<(String, String)>);
 
 impl Foreign {
-    pub(super) fn of(kind: &dyn AnyKind) -> Option<&Self> {
+    pub(crate) fn of(kind: &dyn AnyKind) -> Option<&Self> {
         kind.options().resources.get()
     }
 
-    pub(super) async fn describe(&self, kind: &dyn AnyKind, method: Option<&str>) -> Result<Target, Error> {
+    pub(crate) async fn describe(&self, kind: &dyn AnyKind, method: Option<&str>) -> Result<Target, Error> {
         let mut target: Target = self.ask(&Request::Describe(method)).await?;
         if let Some(written) = &mut target.written {
             kind.tag().clone_into(&mut written.tag);
@@ -57,14 +60,14 @@ impl Foreign {
     }
 
     /// The rows with their values as that language stores them.
-    pub(super) async fn read(&self, rows: &[ImportRow]) -> Result<Vec<Result<ImportRow, Rejection>>, Error> {
+    pub(crate) async fn read(&self, rows: &[ImportRow]) -> Result<Vec<Result<ImportRow, Rejection>>, Error> {
         let states = rows.iter().map(given).collect::<Result<_, _>>().map_err(Error::invalid)?;
         let reply = self.ask_each::<Read>(&Request::Read { states, is_stored: false }, rows.len()).await?;
         Ok(rows.iter().zip(reply).map(|(row, read)| Ok(replaced(row, read?)?)).collect())
     }
 
     /// What the class writes for some states, each of which has a version.
-    pub(super) async fn try_states(
+    pub(crate) async fn try_states(
         &self,
         states: Vec<Result<(Option<u32>, Tree), Rejection>>,
         is_stored: bool,
@@ -88,16 +91,39 @@ impl Foreign {
     }
 
     /// The same for some values of a collection.
-    pub(super) async fn try_rows(
+    pub(crate) async fn try_rows(
         &self,
         field: &str,
-        rows: &[ImportRow],
+        rows: &[Bytes],
         is_stored: bool,
     ) -> Result<Vec<Result<Bytes, Rejection>>, Error> {
-        let values = rows.iter().map(|row| stored::decode::<Tree>(&row.value).map(|tree| tree.to_string()));
-        let values = values.collect::<Result<_, _>>().map_err(Error::invalid)?;
-        let reply = self.ask_each(&Request::ReadRows { field, values, is_stored }, rows.len()).await?;
+        let request = Request::ReadRows { field, values: in_json(rows)?, is_stored, keeps_unknown: false };
+        let reply = self.ask_each(&request, rows.len()).await?;
         Ok(reply.into_iter().map(|json| Ok(of_json(json?).encode())).collect())
+    }
+
+    /// Stored values of a collection as a turn would store them, with the fields that their class lacks.
+    pub(crate) async fn convert_rows(
+        &self,
+        field: &str,
+        rows: &[Bytes],
+    ) -> Result<Vec<Result<Bytes, String>>, Error> {
+        let request =
+            Request::ReadRows { field, values: in_json(rows)?, is_stored: true, keeps_unknown: true };
+        let reply = self.ask_each::<String>(&request, rows.len()).await?;
+        Ok(reply.into_iter().map(|json| cbor(&json.map_err(|rejection| rejection.reason)?)).collect())
+    }
+
+    /// Whether the class reads these ordered keys of a map.
+    pub(crate) async fn check_keys(
+        &self,
+        field: &str,
+        rows: &[Bytes],
+    ) -> Result<Vec<Result<(), String>>, Error> {
+        let keys = rows.iter().map(|row| ordered::decode::<Value>(row).map(|(key, _)| key.to_string()));
+        let keys = keys.collect::<Result<_, _>>().map_err(Error::invalid)?;
+        let reply = self.ask_each::<String>(&Request::ReadKeys { field, keys }, rows.len()).await?;
+        Ok(reply.into_iter().map(|read| read.map(drop).map_err(|rejection| rejection.reason)).collect())
     }
 
     async fn ask_each<T: DeserializeOwned>(
@@ -138,14 +164,29 @@ pub(crate) fn unwrap(state: &mut Tree) -> u32 {
     version
 }
 
+/// The version of a state's type, or of its class.
+pub(crate) fn version_of(state: &Tagged) -> u32 {
+    let tree = (encoding::tag_of(state) == TAG).then(|| encoding::tree_of(state)).flatten();
+    tree.map_or(state.version.into(), |mut tree| unwrap(&mut tree))
+}
+
+fn in_json(rows: &[Bytes]) -> Result<Vec<String>, Error> {
+    let texts = rows.iter().map(|row| stored::decode::<Tree>(row).map(|tree| tree.to_string()));
+    texts.collect::<Result<_, _>>().map_err(Error::invalid)
+}
+
+fn cbor(json: &str) -> Result<Bytes, String> {
+    stored::encode(&Value::parse_exact(json).map_err(|error| error.to_string())?)
+}
+
 /// Like [`unwrap`], from CBOR.
-pub(super) fn unwrapped(state: &[u8]) -> Result<(Option<u32>, Tree), Rejection> {
+pub(crate) fn unwrapped(state: &[u8]) -> Result<(Option<u32>, Tree), Rejection> {
     let mut tree = stored::decode(state)?;
     Ok((Some(unwrap(&mut tree)), tree))
 }
 
 /// What CBOR cannot hold exactly stays a text of JSON.
-pub(super) fn of_json(json: String) -> Tree {
+pub(crate) fn of_json(json: String) -> Tree {
     let cbor = Value::parse_exact(&json).ok().and_then(|value| stored::encode(&value).ok());
     cbor.and_then(|cbor| stored::decode(&cbor).ok()).unwrap_or_else(|| raw(json))
 }
@@ -168,9 +209,6 @@ fn given(row: &ImportRow) -> Result<Given, String> {
 }
 
 fn replaced(row: &ImportRow, (state, elements): Read) -> Result<ImportRow, String> {
-    let cbor = |json: &str| -> Result<Bytes, String> {
-        stored::encode(&Value::parse_exact(json).map_err(|error| error.to_string())?)
-    };
     let element = |((id, ..), (key, value)): (&(u16, Bytes, Bytes), (String, String))| {
         Ok((*id, cbor(&key)?, cbor(&value)?))
     };

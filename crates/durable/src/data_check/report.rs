@@ -1,0 +1,103 @@
+//! The result of a check of the data.
+
+use std::fmt;
+
+use keyed::Key;
+
+use crate::verdict::shown_name;
+
+/// What a new build would make of the stored values. It is displayed as a report.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+#[must_use = "the check has changed nothing, so look at its result"]
+pub struct DataCheck {
+    /// The keys of the build's kinds and registers.
+    pub keys: u64,
+    /// Their states, rows, reminders and waiting messages.
+    pub values: u64,
+    /// The values that it cannot read.
+    pub unreadable: u64,
+    /// The values with a field that their type lacks. That field stays stored.
+    pub losing: u64,
+    /// Those among them that also lack a field of their type, where the start cannot tell whether that is a rename.
+    pub renamed: u64,
+    /// The rows whose type is unknown, because a struct around their collection does not derive `Wire`.
+    pub unchecked: u64,
+    /// A few values of each sort, with their keys and reasons.
+    pub examples: Vec<String>,
+    /// The changes that a node would refuse at its start.
+    pub refusals: Vec<String>,
+}
+
+/// What a type makes of one value.
+pub(super) enum Finding {
+    Read(Vec<Loss>),
+    Unreadable(String),
+    Unchecked(String),
+}
+
+/// A stored field that a type lacks.
+pub(super) struct Loss {
+    pub(super) field: String,
+    /// Its struct lacks a field of that type.
+    pub(super) is_beside_new: bool,
+}
+
+impl DataCheck {
+    /// Whether the build would start, and read every value. A field that is only removed does not count.
+    #[must_use]
+    pub fn is_clean(&self) -> bool {
+        self.refusals.is_empty() && self.unreadable == 0 && self.renamed == 0
+    }
+
+    /// `what` is empty for a state.
+    pub(super) fn add(&mut self, key: &Key, what: &str, finding: Finding) {
+        self.values += 1;
+        let (count, reason) = match finding {
+            Finding::Unreadable(reason) => (increased(&mut self.unreadable), reason),
+            Finding::Unchecked(reason) => (increased(&mut self.unchecked), reason),
+            Finding::Read(losses) => match losses.iter().max_by_key(|loss| loss.is_beside_new) {
+                None => return,
+                Some(Loss { field, is_beside_new: true }) => {
+                    self.losing += 1;
+                    let advice =
+                        "may have been renamed: give the new field that alias, or declare it as retired";
+                    (increased(&mut self.renamed), format!("`{field}` would not be read, and {advice}"))
+                }
+                Some(Loss { field, .. }) => {
+                    (increased(&mut self.losing) - self.renamed, format!("`{field}` would no longer be read"))
+                }
+            },
+        };
+        if count <= EXAMPLES_MAX {
+            self.examples.push(format!("`{}`{what}: {reason}", shown_name(key.as_str()).escape_debug()));
+        }
+    }
+}
+
+fn increased(count: &mut u64) -> u64 {
+    *count += 1;
+    *count
+}
+
+impl fmt::Display for DataCheck {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { values, unreadable, losing, unchecked, .. } = self;
+        write!(
+            formatter,
+            "{unreadable} of {values} stored values would be unreadable, and {losing} would lose a field"
+        )?;
+        if *unchecked > 0 {
+            write!(formatter, "; {unchecked} were not checked")?;
+        }
+        for example in &self.examples {
+            write!(formatter, "\n{example}")?;
+        }
+        if !self.refusals.is_empty() {
+            write!(formatter, "\na node would refuse to start:\n{}", self.refusals.join("\n"))?;
+        }
+        Ok(())
+    }
+}
+
+const EXAMPLES_MAX: u64 = 5;
