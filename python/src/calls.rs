@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use crate::errors::{
     Backlog, CallFailed, CallTimeout, Conflict, Cycle, Gap, IndexIncomplete, InputDiffers, NoSuchRun,
-    RunEnded, RunExpired, RunFailed,
+    NotMigrated, RunEnded, RunExpired, RunFailed,
 };
 
 /// The client or node that sends the messages.
@@ -67,6 +67,8 @@ enum Class {
     /// With the number of the next entry.
     Gap(u64),
     IndexIncomplete,
+    /// With the number of keys that do not fit.
+    NotMigrated(u64),
     NoSuchRun,
     InputDiffers,
     Backlog,
@@ -221,6 +223,7 @@ impl From<durable::Error> for Failure {
             durable::Error::Cycle { .. } => Class::Cycle,
             durable::Error::Gap { first } => Class::Gap(*first),
             durable::Error::IndexIncomplete { .. } => Class::IndexIncomplete,
+            durable::Error::NotMigrated { keys, .. } => Class::NotMigrated(*keys),
             // Calls are retried until their deadline, and end with one of these.
             durable::Error::Unavailable { .. } | durable::Error::Unknown { .. } => Class::Timeout,
             _ => Class::Failed,
@@ -260,6 +263,7 @@ impl From<Failure> for PyErr {
             Class::Cycle => Cycle::new_err((reason, executed)),
             Class::Gap(first) => Gap::new_err((reason, executed, first)),
             Class::IndexIncomplete => IndexIncomplete::new_err((reason, executed)),
+            Class::NotMigrated(keys) => NotMigrated::new_err((reason, executed, keys)),
             Class::Conflict(current) => Conflict::new_err((reason, executed, current)),
             Class::NoSuchRun => NoSuchRun::new_err((reason, executed)),
             Class::InputDiffers => InputDiffers::new_err((reason, executed)),

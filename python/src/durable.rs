@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use clusterluck::durable::seams::foreign::{ForeignCx, ForeignKind};
+use clusterluck::durable::seams::foreign::{ForeignCx, ForeignKind, Rewrite};
 use clusterluck::durable::seams::hosting::InTurn;
 use clusterluck::durable::seams::promises::PromisingKind;
 use clusterluck::durable::{Caller, DurableCx, Kind, Retry, Schedule, Value};
@@ -17,6 +17,7 @@ use clusterluck::genserver::{
     Callers, Cx, GenServer, HandleCall, HandleCast, JsonFailure, JsonRequest, Outcome, ReplyTo, Routes,
 };
 use clusterluck::table::Json;
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use serde::Deserialize;
 use serde_json::json;
@@ -24,7 +25,7 @@ use tokio::sync::mpsc;
 
 use crate::ordering::Form;
 use crate::peer::seconds;
-use crate::rows::Failure;
+use crate::rows::{Failure, Slots};
 use crate::serving::{Answer, BEGINS_WITHIN, Queue, Work};
 use crate::state::{Hosted, Stored};
 
@@ -48,7 +49,11 @@ pub(crate) struct Settings {
     retry: Option<(f64, f64, Option<u32>)>,
     /// The name of each index and its fields.
     indexes: Vec<(String, Vec<(String, Form)>)>,
+    class: Class,
 }
+
+/// The version of a class, the versions that it can upgrade, and its structure in JSON.
+pub(crate) type Class = (u32, Vec<u32>, String);
 
 pub(crate) fn kind(
     queue: &Arc<Queue>,
@@ -76,18 +81,55 @@ pub(crate) fn kind(
         let revision = format!("{} {fields:?}", env!("CARGO_PKG_VERSION"));
         kind = kind.index_with_revision(&name, &revision, move |state: &Hosted| state.indexed(&fields));
     }
-    let importer = home.clone();
-    kind = kind.import_through(move |request| {
-        let work = Work::new("read_import", 0, importer.kind.to_string(), Some(request));
-        let queue = Arc::clone(&importer.queue);
+    with_class(kind, settings.class, move |verb, request| {
+        let work = Work::new(verb, 0, home.kind.to_string(), Some(request));
+        let queue = Arc::clone(&home.queue);
         async move { queue.ask(work, CHECKED_WITHIN).await }
-    });
+    })
+}
+
+/// Describes a kind's class, and has Python read its values and messages. `ask` takes the verb of a [`Work`] and its text.
+pub(crate) fn with_class<F>(
+    kind: Kind<Hosted>,
+    (version, upgrades, structure): Class,
+    ask: impl Fn(&'static str, String) -> F + Clone + Send + Sync + 'static,
+) -> PyResult<Kind<Hosted>>
+where
+    F: Future<Output = Answer> + Send + 'static,
+{
+    let kind = kind.described(version, upgrades, &structure);
+    let kind = kind.map_err(|error| PyValueError::new_err(error.to_string()))?;
+    let import = ask.clone();
+    let kind = kind.import_through(move |request| import("read_import", request));
     Ok(kind.check_json_casts_async(move |request| {
-        let message = json!([request.tag, request.text]).to_string();
-        let (queue, work) =
-            (Arc::clone(&home.queue), Work::new("check", 0, home.kind.to_string(), Some(message)));
-        async move { queue.ask(work, CHECKED_WITHIN).await.map(drop) }
+        let answer = ask("check", json!([request.tag, request.text]).to_string());
+        async move { answer.await.map(drop) }
     }))
+}
+
+impl Home {
+    /// Runs a job on the state of a key, and the operations on its collections meanwhile.
+    async fn ask(
+        &self,
+        verb: &'static str,
+        key: &str,
+        input: String,
+        slots: &mut Slots,
+    ) -> Result<String, Failure> {
+        let mut work = Work::new(verb, 0, self.kind.to_string(), Some(input));
+        let (rows, requests) = mpsc::channel(1);
+        (work.key, work.callers, work.rows) = (key.to_owned(), Callers::current(), Some(rows));
+        work.turn = InTurn::current();
+        let answer = tokio::select! {
+            biased;
+            answer = self.queue.ask(work, self.turn_timeout) => answer,
+            never = slots.serve(requests) => match never {},
+        };
+        Ok(answer.map_err(|failure| match failure {
+            JsonFailure::Failed { reason } | JsonFailure::Reply { reason } => reason,
+            failure => failure.to_string(),
+        })?)
+    }
 }
 
 /// How a turn has ended in Python.
@@ -157,19 +199,8 @@ impl Hosted {
         let home = cx.resource::<Home>().expect("`kind` has set it").clone();
         let (stored, mut slots) = self.take();
         let input = json!([stored, request.tag, request.text]).to_string();
-        let mut work = Work::new("turn", 0, home.kind.to_string(), Some(input));
-        let (rows, requests) = mpsc::channel(1);
-        (work.key, work.callers, work.rows) = (cx.key().to_owned(), Callers::current(), Some(rows));
-        work.turn = InTurn::current();
-        let answer = tokio::select! {
-            biased;
-            answer = home.queue.ask(work, home.turn_timeout) => answer,
-            never = slots.serve(requests) => match never {},
-        };
-        let done = answer.map_err(|failure| match failure {
-            JsonFailure::Failed { reason } | JsonFailure::Reply { reason } => reason,
-            failure => failure.to_string(),
-        })?;
+        let key = cx.key().to_owned();
+        let done = home.ask("turn", &key, input, &mut slots).await?;
         let Done { reply, state, has_only_defaults, effects, is_deleted } = match serde_json::from_str(&done)?
         {
             Ended::Done(done) => done,
@@ -183,6 +214,15 @@ impl Hosted {
         }
         effects.into_iter().try_for_each(|effect| effect.apply(&home.caller, cx))?;
         Ok((reply, if is_deleted { Outcome::Stop } else { Outcome::Continue }))
+    }
+
+    /// Converts the state to the current class, and applies a patch. After an error the store discards this server.
+    async fn rewrite(&mut self, patch: Option<String>, cx: &mut Cx<Self>) -> Result<(), Failure> {
+        let home = cx.resource::<Home>().expect("`kind` has set it").clone();
+        let (stored, mut slots) = self.take();
+        let key = cx.key().to_owned();
+        let state = home.ask("rewrite", &key, json!([stored, patch]).to_string(), &mut slots).await?;
+        self.put(serde_json::from_str(&state)?, slots)
     }
 }
 
@@ -222,7 +262,7 @@ impl Effect {
 
 impl GenServer for Hosted {
     fn routes(routes: &mut Routes<Self>) {
-        routes.call::<JsonRequest>().cast::<JsonRequest>();
+        routes.call::<JsonRequest>().cast::<JsonRequest>().cast::<Rewrite>();
     }
 }
 
@@ -247,6 +287,12 @@ impl HandleCall<JsonRequest> for Hosted {
 impl HandleCast<JsonRequest> for Hosted {
     async fn cast(&mut self, request: JsonRequest, cx: &mut Cx<Self>) -> Outcome {
         self.turn(request, cx).await.map_or_else(Outcome::fail, |(_, outcome)| outcome)
+    }
+}
+
+impl HandleCast<Rewrite> for Hosted {
+    async fn cast(&mut self, rewrite: Rewrite, cx: &mut Cx<Self>) -> Outcome {
+        self.rewrite(rewrite.patch, cx).await.map_or_else(Outcome::fail, |()| Outcome::Continue)
     }
 }
 

@@ -12,6 +12,7 @@
 //! | `ordering` | decimals and times as keys of maps and indexes |
 //! | `rows` | its collections, in a turn |
 //! | `changes` | the feeds of their changes, for consumers and readers |
+//! | `deploys` | the check of a new program against their stored data, and migrations |
 //! | `store` | calls to durable servers; registers, collections, indexes, streams and feeds from outside |
 //! | `transactions` | transactions over them |
 //! | `workflows` | the runs of workflows that Rust nodes execute |
@@ -29,6 +30,7 @@
 
 mod calls;
 mod changes;
+mod deploys;
 mod durable;
 mod environment;
 mod host;
@@ -56,11 +58,13 @@ mod errors {
     pyo3::import_exception!(clusterluck._errors, CallTimeout);
     pyo3::import_exception!(clusterluck._errors, Conflict);
     pyo3::import_exception!(clusterluck._errors, Cycle);
+    pyo3::import_exception!(clusterluck._errors, DeployRefused);
     pyo3::import_exception!(clusterluck._errors, Error);
     pyo3::import_exception!(clusterluck._errors, Gap);
     pyo3::import_exception!(clusterluck._errors, IndexIncomplete);
     pyo3::import_exception!(clusterluck._errors, InputDiffers);
     pyo3::import_exception!(clusterluck._errors, NoSuchRun);
+    pyo3::import_exception!(clusterluck._errors, NotMigrated);
     pyo3::import_exception!(clusterluck._errors, RunEnded);
     pyo3::import_exception!(clusterluck._errors, RunExpired);
     pyo3::import_exception!(clusterluck._errors, RunFailed);
@@ -76,17 +80,20 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
         py.get_type::<errors::CallTimeout>(),
         py.get_type::<errors::Conflict>(),
         py.get_type::<errors::Cycle>(),
+        py.get_type::<errors::DeployRefused>(),
         py.get_type::<errors::Gap>(),
         py.get_type::<errors::IndexIncomplete>(),
         py.get_type::<errors::Backlog>(),
         py.get_type::<errors::InputDiffers>(),
         py.get_type::<errors::NoSuchRun>(),
+        py.get_type::<errors::NotMigrated>(),
         py.get_type::<errors::RunEnded>(),
         py.get_type::<errors::RunExpired>(),
         py.get_type::<errors::RunFailed>(),
     ];
     serving::import_context(py)?;
     host::obey_signals();
+    module.add_class::<deploys::Check>()?;
     module.add_class::<peer::Peer>()?;
     module.add_class::<peer::UnderWay>()?;
     module.add_class::<rows::Memory>()?;

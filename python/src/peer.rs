@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clusterluck::durable::Archive;
 use clusterluck::durable::seams::hosting::HostingService;
-use clusterluck::durable::{Stream, Value};
+use clusterluck::durable::{OpenError, Stream, Value};
 use clusterluck::genserver::JsonRequest;
 use clusterluck::netkernel::host::catch_panic;
 use clusterluck::netkernel::{Net, NodeId, ServerName};
@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use crate::calls::{Failure, Message, Outcome, Place, Sender};
-use crate::errors::Error;
+use crate::errors::{DeployRefused, Error};
 use crate::host::{self, Host};
 use crate::serving::{Object, Queue, Served, Turn, Work};
 use crate::tables::Table;
@@ -253,6 +253,23 @@ impl Peer {
         })?
     }
 
+    /// Declares that a kind or a field is gone on purpose.
+    fn retire(&self, py: Python<'_>, name: &str) -> PyResult<()> {
+        let (shared, cluster) = self.node()?;
+        shared.host.wait(py, async { cluster.durable_service().retire(name) })
+    }
+
+    /// A node that is alone waits until the store has judged its kinds. `is_complete`: it has declared all of them.
+    fn confirm(&self, py: Python<'_>, is_complete: bool) -> PyResult<()> {
+        let (shared, cluster) = self.node()?;
+        shared.host.wait(py, async { cluster.durable_service().confirm(is_complete).await })?.map_err(refused)
+    }
+
+    /// The declared kinds of durable servers, without those that were refused.
+    fn durable_kinds(&self) -> PyResult<Vec<String>> {
+        Ok(self.node()?.1.durable_service().kinds())
+    }
+
     /// Declares a stream of events. It opens the store if that is not open yet.
     fn declare_stream(&self, py: Python<'_>, name: &str, limit: u64) -> PyResult<()> {
         let (shared, cluster) = self.node()?;
@@ -477,6 +494,13 @@ fn message(
 pub(crate) fn seconds(seconds: f64) -> PyResult<Duration> {
     Duration::try_from_secs_f64(seconds)
         .map_err(|error| PyValueError::new_err(format!("{seconds} s: {error}")))
+}
+
+fn refused(error: OpenError) -> PyErr {
+    match error {
+        OpenError::Refused { .. } => DeployRefused::new_err(error.to_string()),
+        error => failed(error),
+    }
 }
 
 /// The error with all its causes.

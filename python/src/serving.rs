@@ -27,7 +27,7 @@ pub(crate) type Answer = Result<String, JsonFailure>;
 /// A job for Python.
 #[pyclass(frozen, module = "clusterluck._native")]
 pub(crate) struct Work {
-    /// `call`, `cast`, `begin`, `save`, `rest`, `merge`, `turn`, `check`, `consume`, `task` or `log`.
+    /// `call`, `cast`, `begin`, `save`, `rest`, `merge`, `turn`, `rewrite`, `check`, `consume`, `task` or `log`.
     #[pyo3(get)]
     verb: &'static str,
     /// The number of the Python object that it is for, or the level of what is logged.

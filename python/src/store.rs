@@ -19,6 +19,8 @@ use serde_json::json;
 
 use crate::calls::{self, Outcome};
 use crate::changes;
+use crate::deploys::{self, Check};
+use crate::durable::Class;
 use crate::errors::Error;
 use crate::peer::{Peer, UnderWay, seconds};
 use crate::rows::Bounds;
@@ -123,6 +125,46 @@ impl Store {
     fn delete_prefix(&self, py: Python<'_>, kind: &str, prefix: String) -> PyResult<Job> {
         let kind = self.caller()?.kind::<()>(kind);
         Ok(Job::new(py, &self.0, async move { Ok(kind.delete_prefix(&prefix).await?.to_string()) }))
+    }
+
+    /// Applies a JSON merge patch to the state of a kind and a key.
+    fn patch(&self, py: Python<'_>, to: (String, String), json: String) -> PyResult<Job> {
+        let server = self.caller()?.kind::<()>(&to.0).key(to.1);
+        Ok(Job::new(py, &self.0, async move {
+            server.patch(&json).await?;
+            Ok(NULL.to_owned())
+        }))
+    }
+
+    /// Rewrites all states and rows of a kind in its current class.
+    fn migrate(&self, py: Python<'_>, kind: &str) -> PyResult<Job> {
+        let kind = self.caller()?.kind::<()>(kind);
+        Ok(Job::new(py, &self.0, async move { Ok(deploys::migration(&kind.migrate().await?)) }))
+    }
+
+    /// Counts the keys of a kind by version.
+    fn versions(&self, py: Python<'_>, kind: &str) -> PyResult<Job> {
+        let kind = self.caller()?.kind::<()>(kind);
+        Ok(Job::new(py, &self.0, async move { Ok(deploys::migration(&kind.versions().await?)) }))
+    }
+
+    /// Accepts a refused change of a kind.
+    fn accept(&self, py: Python<'_>, kind: String, id: String) -> PyResult<Job> {
+        let caller = self.caller()?;
+        Ok(Job::new(py, &self.0, async move {
+            caller.accept(&kind, &id).await?;
+            Ok(NULL.to_owned())
+        }))
+    }
+
+    /// Begins to read all stored values of these kinds with their classes.
+    fn check_deploy(
+        &self,
+        py: Python<'_>,
+        kinds: Vec<(String, Class)>,
+        retired: Vec<String>,
+    ) -> PyResult<Check> {
+        Check::start(py, &self.0, kinds, retired)
     }
 
     /// The result says whether it was the consumer's next event.

@@ -21,6 +21,7 @@ import pytest
 from clusterluck import CallFailed, CallTimeout, Client, Durable, Error, Node, Register, Turn, aio
 from clusterluck._values import Encoded
 from conftest import NodeOf
+from deploying import serve_accepted
 
 PATIENCE = 60
 
@@ -300,17 +301,18 @@ def test_a_state_is_upgraded_by_version_and_an_unreadable_one_is_kept(node_of: N
             self.euros += euros
             return self.euros
 
-    def deposit(server: type, amount: int, **settings: Any) -> Any:
+    def deposit(server: type, amount: int, *, is_refused: bool = False, **settings: Any) -> Any:
         with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
-            return node.serve_durable("accounts", server, **settings)["ada"].call("deposit", amount, timeout=PATIENCE)
+            serve = serve_accepted if is_refused else Node.serve_durable
+            return serve(node, "accounts", server, **settings)["ada"].call("deposit", amount, timeout=PATIENCE)
 
     assert deposit(Euros, 2) == 2
     with pytest.raises(CallFailed, match="`upgrades` lacks version 1"):
-        deposit(Account, 1, version=3, upgrades={2: dict})
+        deposit(Account, 1, version=3, upgrades={2: dict}, is_refused=True)
     assert deposit(Account, 1, version=3, upgrades={1: lambda old: {"cents": 100 * old["euros"]}, 2: dict}) == 201
     with pytest.raises(CallFailed, match="version 3 cannot be read by this program, and is unchanged"):
         deposit(Euros, 1)
-    assert deposit(Account, 1, version=3) == 202
+    assert deposit(Account, 1, version=3, is_refused=True) == 202
 
 
 def test_mistakes_in_a_declaration_are_named(bank: Node, node_of: NodeOf, tmp_path: Path) -> None:

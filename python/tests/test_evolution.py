@@ -17,9 +17,10 @@ from typing import Any, Literal
 import pydantic
 import pytest
 
-from clusterluck import CallFailed, Durable, Error, Log, Map, Turn, _blocking, aio
+from clusterluck import CallFailed, Durable, Error, Log, Map, Node, Turn, _blocking, aio
 from clusterluck._unknown import Unknown
 from conftest import NodeOf
+from deploying import serve_accepted
 
 PATIENCE = 60
 COMMAND = Path(__file__).parent.parent.parent / "target/debug/clusterluck"
@@ -68,9 +69,10 @@ Deploy = Callable[..., contextlib.AbstractContextManager[Durable]]
 @pytest.fixture
 def deploy(node_of: NodeOf, tmp_path: Path) -> Deploy:
     @contextlib.contextmanager
-    def running(server: type, **settings: Any) -> Iterator[Durable]:
+    def running(server: type, *, is_refused: bool = False, **settings: Any) -> Iterator[Durable]:
         with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
-            yield node.serve_durable("carts", server, **settings)
+            serve = serve_accepted if is_refused else Node.serve_durable
+            yield serve(node, "carts", server, **settings)
 
     return running
 
@@ -110,7 +112,7 @@ def test_a_rollback_keeps_what_its_class_lacks_and_an_upgrade_drops_it(deploy: D
         assert script(carts, show) == ["free", 5, ["filled"], ["10red", "20", "2blue", "40pink", "4green"]]
     with deploy(Cart, version=2, upgrades={1: lambda old: {"cents": old["cents"], "coupon": "x"}}) as carts:
         script(carts, lambda cart: setattr(cart, "cents", 6))
-    with deploy(NewCart, version=2) as carts:
+    with deploy(NewCart, version=2, upgrades={1: dict}) as carts:
         assert script(carts, show) == ["", 6, [], ["0", "40pink", "4green"]]
 
 
@@ -145,7 +147,7 @@ def test_a_state_in_the_form_of_0_1_2_is_read_and_an_upgrade_fills_a_log(
     with deploy(NewCart, version=2, upgrades={1: into_log}) as carts:
         assert script(carts, lambda cart: cart.history.append("raised")) == 1
         assert list(carts.rows("ada", "history")) == [(0, "held"), (1, "raised")]
-    with deploy(Listed, version=2) as carts, pytest.raises(CallFailed, match="`history` is stored as a Log"):
+    with deploy(Listed, version=2, is_refused=True) as carts, pytest.raises(CallFailed, match="is stored as a Log"):
         script(carts, lambda cart: None)
 
 
@@ -435,7 +437,7 @@ def test_a_map_whose_keys_have_changed_their_type_fails_by_name(deploy: Deploy, 
         lambda shelf: shelf.rows.__setitem__(key, 8),
         lambda shelf: list(shelf.rows.items(key)),
     ]
-    with deploy(shelf(of)) as shelves:
+    with deploy(shelf(of), is_refused=True) as shelves:
         for use in uses:
             with pytest.raises(CallFailed, match="writes differently"):
                 script(shelves, use)

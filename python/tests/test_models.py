@@ -11,6 +11,7 @@ from pydantic import AliasChoices, BaseModel, ConfigDict, Field, SecretStr, fiel
 
 from clusterluck import CallFailed, Durable, Log, Map, Node, _values
 from conftest import NodeOf, Run
+from deploying import serve_accepted
 
 PATIENCE = 60
 SCRIPTS: list[Callable[[Any], object]] = []
@@ -57,9 +58,10 @@ Deploy = Callable[..., contextlib.AbstractContextManager[Durable]]
 @pytest.fixture
 def deploy(node_of: NodeOf, tmp_path: Path) -> Deploy:
     @contextlib.contextmanager
-    def running(server: type, **settings: Any) -> Iterator[Durable]:
+    def running(server: type, *, is_refused: bool = False, **settings: Any) -> Iterator[Durable]:
         with node_of("one", data_dir=tmp_path, durable="one", shards=1) as node:
-            yield node.serve_durable("carts", server, **settings)
+            serve = serve_accepted if is_refused else Node.serve_durable
+            yield serve(node, "carts", server, **settings)
 
     return running
 
@@ -111,10 +113,10 @@ def test_a_stored_field_never_overrides_a_newer_value(deploy: Deploy) -> None:
 
     with deploy(Cart) as carts:
         script(carts, lambda cart: setattr(cart, "total", Decimal(5)))
-    with deploy(Renamed) as carts:
+    with deploy(Renamed, is_refused=True) as carts:
         script(carts, lambda cart: setattr(cart, "amount", cart.amount + 1))
         assert script(carts, lambda cart: cart.amount) == 6
-    with deploy(Converted) as carts, pytest.raises(CallFailed, match=r"Converted\.cents would change"):
+    with deploy(Converted, is_refused=True) as carts, pytest.raises(CallFailed, match=r"Converted\.cents would change"):
         script(carts, lambda cart: setattr(cart, "cents", 1))
     with deploy(Converted, version=2, upgrades={1: dict}) as carts:
         script(carts, lambda cart: setattr(cart, "cents", cart.cents + 1))

@@ -10,6 +10,7 @@ from clusterluck import aio
 from clusterluck._changes import ChangeBatch, Changed, ChangeReader, Feed, RowChange, RowRemoved, RowsDropped, RowSet
 from clusterluck._client import Client, KeyedServer
 from clusterluck._collections import Log, Map
+from clusterluck._deploys import DeployCheck, Migration, Program
 from clusterluck._durable import Durable, DurableServer, Registers
 from clusterluck._errors import (
     Backlog,
@@ -17,11 +18,13 @@ from clusterluck._errors import (
     CallTimeout,
     Conflict,
     Cycle,
+    DeployRefused,
     Error,
     Gap,
     IndexIncomplete,
     InputDiffers,
     NoSuchRun,
+    NotMigrated,
     Refused,
     RunEnded,
     RunExpired,
@@ -50,6 +53,8 @@ __all__ = [
     "Client",
     "Conflict",
     "Cycle",
+    "DeployCheck",
+    "DeployRefused",
     "Durable",
     "DurableServer",
     "Error",
@@ -64,13 +69,16 @@ __all__ = [
     "ListedRun",
     "Log",
     "Map",
+    "Migration",
     "Missed",
     "NoSuchRun",
     "Node",
+    "NotMigrated",
     "Overlap",
     "Part",
     "PastRun",
     "PendingOperation",
+    "Program",
     "Progress",
     "Queue",
     "QueueLimits",

@@ -6,6 +6,7 @@ from typing import Any, Generic, TypeVar, overload
 from clusterluck import _awaiting, _native
 from clusterluck._awaiting import Wait
 from clusterluck._changes import AsyncChangeReader, RowChange
+from clusterluck._deploys import Migration
 from clusterluck._durable_requests import KindRequests, RegisterRequests, ServerRequests
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT
@@ -179,6 +180,18 @@ class Durable(Kind[DurableServer]):
     async def delete_prefix(self, prefix: str) -> int:
         """Deletes the keys that begin with `prefix`, which is not empty, and counts them. It is safe to repeat."""
         return await _awaiting.result(self._wait, self._requests.delete_prefix(prefix))
+
+    async def patch(self, key: str, fields: Mapping[str, object]) -> None:
+        """Changes fields of one stored state between two turns, as a JSON merge patch. No handler runs."""
+        await _awaiting.result(self._wait, self._requests.patch(key, fields))
+
+    async def migrate(self) -> Migration:
+        """Rewrites all states and rows in the current class. After a cancellation, the next call continues."""
+        return await _awaiting.result(self._wait, self._requests.migrate())
+
+    async def versions(self) -> Migration:
+        """Counts the keys by version, and changes nothing. `is_current` says whether the upgrades can be removed."""
+        return await _awaiting.result(self._wait, self._requests.versions())
 
     async def end_turn(self, key: str) -> bool:
         """Rolls back the running turn of a key, as its time limit would. Returns whether there was one."""

@@ -6,7 +6,7 @@ from typing import Any, TypeVar
 from clusterluck._changes import AsyncChangeReader
 from clusterluck._native import UnderWay
 from clusterluck._reading import AsyncReader
-from clusterluck._requests import Batches, Items, Request, Rows
+from clusterluck._requests import Batches, Dialogue, Items, Request, Rows
 
 T = TypeVar("T")
 
@@ -16,6 +16,12 @@ Wait = Callable[[Callable[[int], UnderWay]], Awaitable[str]]
 
 async def result(wait: Wait, request: Request[T]) -> T:
     return request.read(await wait(request.job.begin))
+
+
+async def conclusion(wait: Wait, dialogue: Dialogue[T]) -> T:
+    while (found := dialogue.handle(await wait(dialogue.next().begin))) is None:
+        pass
+    return found
 
 
 def iterator(wait: Wait, items: Items[T]) -> AsyncIterator[T]:

@@ -7,7 +7,7 @@ from clusterluck._changes import ChangeReader
 from clusterluck._native import Job
 from clusterluck._peer import Base
 from clusterluck._reading import Reader
-from clusterluck._requests import Batches, Items, Request, Rows
+from clusterluck._requests import Batches, Dialogue, Items, Request, Rows
 from clusterluck._threads import this_thread
 
 T = TypeVar("T")
@@ -15,6 +15,12 @@ T = TypeVar("T")
 
 def result(request: Request[T]) -> T:
     return request.read(_run(request.job))
+
+
+def conclusion(dialogue: Dialogue[T]) -> T:
+    while (found := dialogue.handle(_run(dialogue.next()))) is None:
+        pass
+    return found
 
 
 def iterator(caller: Base, items: Items[T]) -> Iterator[T]:

@@ -7,6 +7,7 @@ from types import TracebackType
 from typing import Any, TypeVar, overload
 
 from clusterluck import _blocking, _durable_requests, _environment, _native, _values
+from clusterluck._deploys import DeployCheck, OnProgress, Program
 from clusterluck._durable import Durable, Registers
 from clusterluck._events import Event, stream
 from clusterluck._keys import Kind, Methods
@@ -151,6 +152,17 @@ class Caller(Base):
         `executed` says whether it may have committed. `idempotency_key` is as for a call, and also keeps a refusal.
         """
         return _blocking.result(_durable_requests.atomically(self._store, parts, idempotency_key, timeout))
+
+    def check_deploy(self, program: Program, *, progress: OnProgress | None = None) -> DeployCheck:
+        """Reads all stored values of a program's kinds with its classes, and changes nothing. Deploy it if the result `is_clean`.
+
+        The classes, their upgrades and `progress` run in this thread. `progress` gets the result so far, and the number of all keys.
+        """
+        return _blocking.conclusion(_durable_requests.check_deploy(self._store, program, progress))
+
+    def accept(self, kind: str, id: str) -> None:
+        """Accepts a refused change of a kind, although it may lose or hide data. The refusal names both arguments."""
+        _blocking.result(_durable_requests.accept(self._store, kind, id))
 
     def wait_for_store(self, within: float) -> None:
         """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""

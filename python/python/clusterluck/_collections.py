@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Any, ClassVar, Generic, TypeVar, get_args, overload
+from typing import Any, ClassVar, Generic, TypeVar, get_args, get_origin, overload
 
 from clusterluck import _native, _ordering, _state, _values
 from clusterluck._quoting import shorten
@@ -277,6 +277,19 @@ class Map(Collection, Generic[K, V]):
             unknown.read(_values.load(text), self._types()[1], f"the row {key}")
         unknown.may_be_edited = (self._slot, key) in self._rows.partly_read
         return unknown
+
+
+def is_log(hint: Any) -> bool:
+    """Whether the annotation of a collection is that of a `Log`."""
+    return (get_origin(hint) or hint) is Log
+
+
+def row_types(hint: Any) -> tuple[Any, Any]:
+    """The types of keys and values in the annotation of a collection."""
+    parts = get_args(hint)
+    if is_log(hint):
+        return int, parts[0] if parts else Any
+    return (parts[0], parts[1]) if parts else (Any, Any)
 
 
 def bounds(start: object, stop: object, prefix: object, reverse: bool, of: Any) -> dict[str, object]:

@@ -5,6 +5,7 @@ from typing import Any, Generic, TypeVar, overload
 
 from clusterluck import _blocking
 from clusterluck._changes import ChangeReader, RowChange
+from clusterluck._deploys import Migration
 from clusterluck._durable_requests import KindRequests, RegisterRequests, ServerRequests
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT, Base
@@ -202,6 +203,27 @@ class Durable(Kind[DurableServer]):
     def delete_prefix(self, prefix: str) -> int:
         """Deletes the keys that begin with `prefix`, which is not empty, and counts them. It is safe to repeat."""
         return _blocking.result(self._requests.delete_prefix(prefix))
+
+    def patch(self, key: str, fields: Mapping[str, object]) -> None:
+        """Changes fields of one stored state between two turns, as a JSON merge patch. No handler runs.
+
+        A nested dictionary changes only the fields that it names. `None` clears an optional field, resets any other to
+        its default, and removes the entry of a dictionary. A patch that does not fit the class raises `CallFailed` with
+        the field's name, and changes nothing. Collections cannot be patched.
+        """
+        _blocking.result(self._requests.patch(key, fields))
+
+    def migrate(self) -> Migration:
+        """Rewrites all states and rows in the current class, while calls go on. No handler runs.
+
+        Earlier programs may be unable to read them afterwards. It can be interrupted, and continues at the next call.
+        It goes on past keys that do not fit, and then raises `NotMigrated`.
+        """
+        return _blocking.result(self._requests.migrate())
+
+    def versions(self) -> Migration:
+        """Counts the keys by version, and changes nothing. `is_current` says whether the upgrades can be removed."""
+        return _blocking.result(self._requests.versions())
 
     def end_turn(self, key: str) -> bool:
         """Rolls back the running turn of a key, as its time limit would. Returns whether there was one."""

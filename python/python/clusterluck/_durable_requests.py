@@ -5,10 +5,11 @@ from typing import Any, Generic, TypeVar
 
 from clusterluck import _delivered, _reading, _values
 from clusterluck._collections import bounds
+from clusterluck._deploys import Checking, DeployCheck, Migration, OnProgress, Program
 from clusterluck._native import Store
 from clusterluck._reading import StreamEvent
 from clusterluck._registers import Missed, Register, Write, declare, expected, register, remembered
-from clusterluck._requests import Batches, Items, Request, Rows, is_true, nothing
+from clusterluck._requests import Batches, Dialogue, Items, Request, Rows, is_true, nothing
 from clusterluck._stored import Upgrade
 from clusterluck._transactions import Part, RegisterParts, ServerParts, Transaction
 
@@ -82,6 +83,15 @@ class KindRequests:
     def delete_prefix(self, prefix: str) -> Request[int]:
         return Request(self._store().delete_prefix(self._kind, prefix), int)
 
+    def patch(self, key: str, fields: Mapping[str, object]) -> Request[None]:
+        return Request(self._store().patch((self._kind, key), _values.dump(dict(fields))), nothing)
+
+    def migrate(self) -> Request[Migration]:
+        return Request(self._store().migrate(self._kind), _migration)
+
+    def versions(self) -> Request[Migration]:
+        return Request(self._store().versions(self._kind), _migration)
+
     def end_turn(self, key: str) -> Request[bool]:
         return Request(self._store().end_turn(self._kind, key), lambda text: bool(_values.load(text)))
 
@@ -150,5 +160,18 @@ def atomically(store: Store, parts: Iterable[Part], idempotency_key: str | None,
     return Request(transaction.job, transaction.results)
 
 
+def check_deploy(store: Store, program: Program, progress: OnProgress | None) -> Dialogue[DeployCheck]:
+    return Checking(store, program, progress)
+
+
+def accept(store: Store, kind: str, id: str) -> Request[None]:
+    return Request(store.accept(kind, id), nothing)
+
+
 def wait_for_store(store: Store, within: float) -> Request[None]:
     return Request(store.ready(within), nothing)
+
+
+def _migration(text: str) -> Migration:
+    migration: Migration = _values.load(text, Migration)
+    return migration

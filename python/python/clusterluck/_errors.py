@@ -15,6 +15,13 @@ class Error(Exception):
         return shorten(super().__str__(), MESSAGE_BYTES_MAX)
 
 
+class DeployRefused(Error):
+    """The program would lose or hide stored data. The message has a line for each change, with its fix."""
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
 class CallFailed(Error):
     """A call ended without a reply.
 
@@ -58,6 +65,15 @@ class Gap(CallFailed):
 
 class IndexIncomplete(CallFailed):
     """An index is still being built, or no node declares it. A query could miss keys, so it has no result."""
+
+
+class NotMigrated(CallFailed):
+    """Some keys do not fit the current class, and are unchanged. The others are migrated."""
+
+    @property
+    def keys(self) -> int:
+        """How many do not fit."""
+        return int(self.args[2])
 
 
 class Refused(CallFailed):

@@ -38,7 +38,7 @@ def write(
     name, options = type(model).__name__, {"exclude": set(without) or None, "round_trip": True, "warnings": False}
     try:
         plain = model.model_dump(mode="json", by_alias=True, **options)
-        for each, fields in _objects(model, plain) if unknown else ():
+        for each, fields in objects(model, plain) if unknown else ():
             if id(each) in unknown:
                 fields |= {key: value for key, value in unknown[id(each)][1].items() if key not in fields}
         reloaded = read(type(model), json.dumps(plain), name, is_stored=bool(unknown))
@@ -75,7 +75,7 @@ def constructor(of: Any) -> Callable[..., Any]:
 def unknown_fields(model: Any, plain: Any) -> UnknownFields:
     """The fields that were ignored when the model was read from that data."""
     found = UnknownFields()
-    for each, fields in _objects(model, plain):
+    for each, fields in objects(model, plain):
         known = {key for name in _types.field_names(type(each)) or () for key in _read_keys(type(each), name)}
         known.update(getattr(each, "model_extra", None) or ())
         if ignored := {key: value for key, value in fields.items() if key not in known}:
@@ -118,22 +118,22 @@ def is_of_pydantic(of: Any, method: str) -> bool:
     return method in hooks or is_override or inherited is inspect.getattr_static(of, method)
 
 
-def _objects(value: Any, plain: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
+def objects(value: Any, plain: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
     """The models and dataclass objects in a value, each with its part of the value's JSON data."""
     names = _types.field_names(type(value))
     if getattr(value, "__pydantic_root_model__", False):
-        yield from _objects(value.root, plain)
+        yield from objects(value.root, plain)
     elif names is not None and isinstance(plain, dict):
         for name in names:
             key = next((key for key in keys(type(value), name) if key in plain), None)
             if key is not None:
-                yield from _objects(getattr(value, name), plain[key])
+                yield from objects(getattr(value, name), plain[key])
         yield value, plain
     elif isinstance(value, dict) and isinstance(plain, dict) and len(value) == len(plain):
-        yield from _objects(list(value.values()), list(plain.values()))
+        yield from objects(list(value.values()), list(plain.values()))
     elif isinstance(value, list | tuple) and isinstance(plain, list) and len(value) == len(plain):
         for each, part in zip(value, plain, strict=True):
-            yield from _objects(each, part)
+            yield from objects(each, part)
 
 
 def _difference(live: Any, reloaded: Any, at: str) -> str | None:

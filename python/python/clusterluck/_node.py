@@ -7,11 +7,11 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
-from clusterluck import _environment, _native
+from clusterluck import _environment, _native, _structure
 from clusterluck._changes import Feed
 from clusterluck._client import Caller, KeyedServer
 from clusterluck._durable import Durable
-from clusterluck._errors import Error
+from clusterluck._errors import CallFailed, DeployRefused, Error
 from clusterluck._handlers import Handlers
 from clusterluck._hosting import HostedKind, Retry, require_positive
 from clusterluck._keys import Kind
@@ -100,6 +100,8 @@ class Node(Caller):
         self._is_exit = self._is_exporting = False
         self._closed = threading.Event()
         self._servers = Servers(peer)
+        self._feeds: list[tuple[str, dict[str, object]]] = []
+        """The declared feeds, each with its kind. They outlive a refusal of that kind."""
         self._servers.threads.grow()
 
     @property
@@ -113,9 +115,12 @@ class Node(Caller):
         The node stays a member, and hands the state of its keyed servers to the others first. `run` also returns when another
         thread has closed the node. Call it in the main thread. The default of `within` is `CLUSTERLUCK_GRACE`
         for a node from `from_env`, or else 25.
+
+        All durable kinds must be declared before. A node that is alone raises `DeployRefused` if one seems to be renamed.
         """
         within = self._grace(within)
         with stop_signals() as has_arrived:
+            self._confirm()
             self._export()
             while not has_arrived() and not self._closed.wait(POLL):
                 pass
@@ -128,6 +133,20 @@ class Node(Caller):
         within = GRACE if within is None else within
         check_grace(within)
         return within
+
+    def _confirm(self) -> None:
+        """Only now can the store tell a renamed kind from one that is declared later."""
+        with contextlib.suppress(CallFailed):  # another thread has closed the node
+            self._await_verdict(is_complete=True)
+
+    def _await_verdict(self, *, is_complete: bool) -> None:
+        try:
+            self._native.confirm(is_complete)
+        except DeployRefused:
+            # The store has also withdrawn the new kinds that were still waiting. Each may be declared again.
+            for kind in self._servers.durable_kinds.keys() - self._native.durable_kinds():
+                del self._servers.durable_kinds[kind]
+            raise
 
     def _export(self) -> None:
         """Serves metrics and probes from now on, so that the node is not ready before its servers have started."""
@@ -210,6 +229,9 @@ class Node(Caller):
 
         `changes` declares a feed with all existing states, and then each change. `row_changes` has such a feed for the rows of a
         `Map` or a `Log`, by its field.
+
+        The store compares the class with those that it has accepted. If this one would lose or hide stored data, a node that is
+        alone raises `DeployRefused`. In a cluster the node takes no turns and is not ready, while the others serve.
         """
         require_positive(turn_timeout=turn_timeout)
         policy = None if retry is None else dataclasses.astuple(retry)
@@ -217,17 +239,29 @@ class Node(Caller):
         indexed = [hosted.state.index(name, fields) for name, fields in (indexes or {}).items()]
         how = {"delete_after": delete_after, "turn_timeout": turn_timeout, "retry": policy, "indexes": indexed}
         how["idempotency_ttl"] = idempotency_ttl
+        how["class"] = _structure.for_deploy(hosted.state)
         feeds = [] if changes is None else [hosted.add_feed(None, changes)]
         feeds += [hosted.add_feed(field, feed) for field, feed in (row_changes or {}).items()]
         # Messages may come as soon as it is spawned. A second kind of this name is rejected below, and the first keeps running.
         is_first = self._servers.durable_kinds.setdefault(kind, hosted) is hosted
+        feeds = [feed for feed in feeds if is_first and (kind, feed) not in self._feeds]
         try:
-            self._native.serve_durable(kind, how, feeds if is_first else [])
+            self._native.serve_durable(kind, how, feeds)
         except (Error, TypeError, ValueError):
             if is_first:
                 del self._servers.durable_kinds[kind]
             raise
+        self._feeds += [(kind, feed) for feed in feeds]
+        self._await_verdict(is_complete=False)
         return self.durable(kind)
+
+    def retire(self, name: str) -> None:
+        """Declares that a kind, such as `"accounts"`, or a field, such as `"customers.fax"`, is gone on purpose.
+
+        The store then does not take a new kind or field for its new name. A nested field also has only its own name after the
+        dot. Call it before `serve_durable`. No data is deleted.
+        """
+        self._native.retire(name)
 
     def declare_stream(self, name: str, *, limit: int = STREAM_BYTES) -> None:
         """Declares a stream for `Turn.emit`. Each shard keeps its newest events, up to `limit` bytes.

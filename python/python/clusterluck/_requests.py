@@ -6,12 +6,13 @@ from `_durable_requests` or `_workflow_requests`, and passes it to `_blocking` o
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 from clusterluck._changes import Decode
 from clusterluck._native import Cursor, Job
 
 T = TypeVar("T")
+Result = TypeVar("Result", covariant=True)
 
 
 @dataclass
@@ -46,6 +47,16 @@ class Batches:
     cursor: Cursor
     decode: Decode
     after: str | None
+
+
+class Dialogue(Protocol[Result]):
+    """A request that needs the caller's code until it has a result."""
+
+    def next(self) -> Job:
+        """Waits for the next event."""
+
+    def handle(self, text: str) -> Result | None:
+        """Handles that event. The last one has the result."""
 
 
 def is_true(text: str) -> bool:

@@ -3,13 +3,14 @@
 from collections.abc import Callable
 from typing import Any
 
-from clusterluck import _importing, _types, _values
+from clusterluck import _importing, _rewriting, _types, _values
 from clusterluck._collections import Rows
 from clusterluck._coroutines import Coroutines, NodeClosed
 from clusterluck._handlers import Handlers, Refused
 from clusterluck._hosting import HostedKind, Turn
 from clusterluck._logging import log as _log
 from clusterluck._native import Peer, Work
+from clusterluck._stored import Stored
 from clusterluck._threads import Threads
 
 THREADS_MAX = 64
@@ -102,7 +103,7 @@ class Servers:
         """A message for a durable server."""
         stored, tag, text = _values.load(work.text or "")
         turn = Turn(work.key, work.name, self.durable_kinds, lambda: work.is_abandoned)
-        rows = Rows(lambda request: self.peer.rows(work, request), 0 if stored is None else len(stored[2]))
+        rows = self._rows(work, stored)
         try:
             return {"done": self.durable_kinds[work.name].run(turn, stored, rows, tag, text or "null")}
         except Refused:
@@ -110,6 +111,11 @@ class Servers:
         except Exception as error:
             _log.exception("a handler of `%s` failed", work.name)
             return {"raised": f"{type(error).__name__}: {_text(error)}"}
+
+    def rewrite(self, work: Work) -> object:
+        """A state of a durable server in its current version, for a migration or a patch."""
+        stored, patch = _values.load(work.text or "")
+        return _rewriting.rewrite(self.durable_kinds[work.name].state, work.key, stored, self._rows(work, stored), patch)
 
     def check(self, work: Work) -> None:
         """A cast to a durable server, before it is stored."""
@@ -124,6 +130,9 @@ class Servers:
     def read_import(self, work: Work) -> object:
         """A request of an import into a durable kind."""
         return _importing.answer(self.durable_kinds[work.name], _values.load(work.text or ""))
+
+    def _rows(self, work: Work, stored: Stored | None) -> Rows:
+        return Rows(lambda request: self.peer.rows(work, request), 0 if stored is None else len(stored[2]))
 
 
 def _saved(state: object, kind: str) -> _values.Encoded:

@@ -69,10 +69,13 @@ class StateClass:
 
 
 class Loaded:
-    """The object of one turn."""
+    """The object of one turn. `repair` changes the upgraded fields of a state that the class cannot read."""
 
-    def __init__(self, of: StateClass, key: str, stored: Stored | None, rows: Rows) -> None:
+    def __init__(
+        self, of: StateClass, key: str, stored: Stored | None, rows: Rows, repair: Upgrade | None = None
+    ) -> None:
         self._class, self._rows, self._unknown = of, rows, Unknown()
+        self._repair = repair
         self._unknown_slots: Slots = {}
         self.server = of.begin(key) if stored is None else self._load(*stored)
         self.adopt_fields()
@@ -83,6 +86,11 @@ class Loaded:
             collection = getattr(self.server, name, None)
             if isinstance(collection, get_origin(hint) or hint):
                 collection._declared = get_args(hint)
+
+    def replace(self, fields: dict[str, Any]) -> None:
+        """Replaces the object with one of these fields and the same collections. Raises `ValueError`."""
+        collections = {name: getattr(self.server, name) for name in self._class.collections}
+        self.server = self._unknown.read(fields | collections, self._class.of)
 
     def text(self) -> str:
         """The known fields that are not collections, in JSON."""
@@ -139,9 +147,18 @@ class Loaded:
             for name in declared.keys() & fields.keys():
                 if isinstance(fields[name], Collection):
                     fields[name]._declared = get_args(declared[name])
-            return _values.read(fields, of.of) if version < of.version else self._unknown.read(fields, of.of)
+            return self._read(fields, is_upgraded=version < of.version)
         except ValueError as error:
             raise Refused(f"{unreadable}: {error}") from None
+
+    def _read(self, fields: dict[str, Any], *, is_upgraded: bool) -> object:
+        read = _values.read if is_upgraded else self._unknown.read
+        try:
+            return read(fields, self._class.of)
+        except Exception:
+            if self._repair is None:
+                raise
+        return read(self._repair(fields), self._class.of)
 
     def _without_unknown_collections(self, fields: dict[str, Any], *, is_upgraded: bool) -> dict[str, Any]:
         """Sets aside the collections that the class lacks. An upgrade drops them."""

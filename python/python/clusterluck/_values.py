@@ -280,7 +280,7 @@ def check(kind: Any, at: str, within: tuple[Any, ...] = ()) -> None:
     origin, of = _types.origin(kind), get_args(kind)
     if origin is Literal:
         return
-    if _is_in_rows(kind):
+    if is_in_rows(kind):
         raise TypeError(f"{at}: a {origin.__name__} {_ONLY_A_FIELD}")
     try:
         _make(kind)
@@ -295,7 +295,7 @@ def check(kind: Any, at: str, within: tuple[Any, ...] = ()) -> None:
     elif is_typeddict(origin) or is_named_tuple(origin):
         parts += [(f"{at}.{name}", part) for name, part in _types.hints(kind).items()]
     elif _types.is_model(origin):  # pydantic knows further types, and has checked them
-        parts += [(f"{at}.{name}", part) for name, part in _types.hints(kind).items() if _is_in_rows(part)]
+        parts += [(f"{at}.{name}", part) for name, part in _types.hints(kind).items() if is_in_rows(part)]
     for name, part in parts:
         check(part, name, within)
 
@@ -305,7 +305,8 @@ def is_named_tuple(kind: Any) -> bool:
     return isinstance(kind, type) and hasattr(kind, "_fields") and issubclass(kind, tuple)
 
 
-def _is_in_rows(kind: Any) -> bool:
+def is_in_rows(kind: Any) -> bool:
+    """Whether the type is a `Log` or a `Map`."""
     origin = _types.origin(_types.resolve(kind))
     return isinstance(origin, type) and issubclass(origin, InRows)
 

@@ -16,6 +16,7 @@ from clusterluck._aio_queues import Queue as Queue
 from clusterluck._aio_workflows import Selection as Selection
 from clusterluck._aio_workflows import Workflows as Workflows
 from clusterluck._changes import AsyncChangeReader as AsyncChangeReader
+from clusterluck._deploys import DeployCheck, OnProgress, Program
 from clusterluck._errors import CallFailed, Error
 from clusterluck._events import Event, events
 from clusterluck._keys import Kind, Methods
@@ -191,6 +192,14 @@ class Caller:
         request = _durable_requests.atomically(self._store(), parts, idempotency_key, timeout)
         return await _awaiting.result(self._wait, request)
 
+    async def check_deploy(self, program: Program, *, progress: OnProgress | None = None) -> DeployCheck:
+        """As `clusterluck.Client.check_deploy`. The classes read the values in this event loop, one batch at a time."""
+        return await _awaiting.conclusion(self._wait, _durable_requests.check_deploy(self._store(), program, progress))
+
+    async def accept(self, kind: str, id: str) -> None:
+        """Accepts a refused change of a kind, although it may lose or hide data. The refusal names both arguments."""
+        await _awaiting.result(self._wait, _durable_requests.accept(self._store(), kind, id))
+
     async def wait_for_store(self, within: float) -> None:
         """Waits until every shard of the durable store accepts calls. Raises `CallTimeout` with the reason."""
         await _awaiting.result(self._wait, _durable_requests.wait_for_store(self._store(), within))
@@ -333,6 +342,7 @@ class Node(Caller):
         node = self.node
         within = node._grace(within)
         with stop_signals() as has_arrived:
+            await asyncio.to_thread(node._confirm)
             node._export()
             while not has_arrived() and not node._closed.is_set():
                 await asyncio.sleep(POLL)
