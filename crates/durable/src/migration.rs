@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use genserver::Tagged;
 use keyed::Key;
-use netkernel::Responder;
 use netkernel::host::{self, Limit};
+use netkernel::{NodeId, Responder};
 use shards::Broken;
 use shards::rows::{Span, size};
 use tokio::time::Instant;
@@ -84,9 +84,23 @@ fn admit(
             "`{}` has other types for `{name}` than the node that has started last: finish the deploy, or restart one of its nodes",
             leader.node.system.node()
         )))
+    } else if let Some(member) = member_behind(leader, name) {
+        Err(Error::invalid(format_args!(
+            "`{member}` cannot read the current type of `{name}`: finish the deploy"
+        )))
     } else {
         Ok((kind, schema))
     }
+}
+
+/// A member that runs the kind without one of this node's versions or aliases.
+fn member_behind(leader: &Leader, name: &str) -> Option<NodeId> {
+    let (node, prefix) = (&leader.node, format!("{name}/"));
+    let host = node.client.host.get()?.upgrade()?;
+    let versions = node.kind_versions().into_iter().filter(|version| version.starts_with(&prefix));
+    let able = Vec::from_iter(versions.map(|version| host.members_with(&version)));
+    let mut others = host.members_with(name).into_iter().filter(|member| member != node.system.node());
+    others.find(|member| able.iter().any(|able| !able.contains(member)))
 }
 
 struct Pass {

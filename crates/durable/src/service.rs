@@ -104,6 +104,16 @@ impl Service {
     ///
     /// [`OpenError`]
     pub async fn open(&self, settings: Settings) -> Result<Store, OpenError> {
+        let is_first = !self.0.is_admitting.load(Ordering::Relaxed);
+        let store = self.open_unconfirmed(settings).await?;
+        if is_first && let Err(refused) = self.await_verdict(self.0.node.client.admission.holds_any()).await {
+            self.shutdown().await;
+            return Err(refused);
+        }
+        Ok(store)
+    }
+
+    pub(crate) async fn open_unconfirmed(&self, settings: Settings) -> Result<Store, OpenError> {
         let Owner { node, leaders, host, .. } = &*self.0;
         values::assumptions::verify()
             .map_err(|changed| OpenError::Dependency { reason: changed.to_string() })?;
@@ -115,10 +125,6 @@ impl Service {
                 false
             });
             node.tasks.spawn(admission::run(Arc::clone(node), Host::clone(host)));
-            if let Err(refused) = self.await_verdict(node.client.admission.holds_any()).await {
-                self.shutdown().await;
-                return Err(refused);
-            }
         }
         if host.is_copy() {
             node.tasks.spawn(epochs::adopt_copy(self.caller(), Host::clone(host)));

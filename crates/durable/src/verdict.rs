@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use values::stored::edits::{self, Change, Edit, Reading};
+use values::stored::edits::{self, Change, Edit, Reading, Within};
 
 use crate::format::registers::KIND_PREFIX;
 use crate::format::schema::{Accepted, Encoded, Schema, Sort, StoredType, change_id};
@@ -61,7 +61,8 @@ impl Schemas {
 
     /// Empty if the build may run.
     pub(crate) fn judge(&self, shards: &[ShardSchemas]) -> Vec<Refusal> {
-        let names = BTreeSet::from_iter(shards.iter().flat_map(BTreeMap::keys));
+        let known = shards.iter().flatten().filter(|(_, (known, _))| known.latest().is_some());
+        let names = BTreeSet::from_iter(known.map(|(name, _)| name));
         let judge = |name: &&String| {
             let stored = Vec::from_iter(shards.iter().filter_map(|shard| shard.get(*name)));
             let own = self.by_name.get(*name);
@@ -83,6 +84,17 @@ impl Schemas {
             })
         };
         names.iter().filter_map(judge).collect()
+    }
+
+    /// The names without keys whose types would be refused if they had any.
+    pub(crate) fn passing_without_keys(&self, shards: &[ShardSchemas]) -> BTreeSet<String> {
+        let needs_it = |(name, own): &(&String, &Encoded)| {
+            let mut stored = Vec::from_iter(shards.iter().filter_map(|shard| shard.get(*name)));
+            stored.dedup();
+            stored.iter().all(|(_, has_keys)| !has_keys)
+                && stored.iter().any(|(known, _)| !self.reasons(name, own, known).is_empty())
+        };
+        self.by_name.iter().filter(needs_it).map(|(name, _)| name.clone()).collect()
     }
 
     /// For a name with keys that the program lacks. `stored_names` are all that the store knows.
@@ -125,34 +137,39 @@ impl Schemas {
 }
 
 fn objections(build: &Schema, latest: &Schema, known: &Accepted) -> Vec<Objection> {
-    let mut stored = Vec::from_iter(known.writers().filter_map(Encoded::decode).map(|writer| writer.current));
+    let with_fate = |writer: &Encoded| Some((writer.decode()?.current, known.is_rolled_back(writer)));
+    let mut stored = Vec::from_iter(known.writers().chain(&known.with_leftovers).filter_map(with_fate));
     if known.has_earlier {
-        stored.extend(latest.upgrades.iter().cloned());
+        stored.extend(latest.upgrades.iter().map(|of| (of.clone(), false)));
     }
     let mut found = against(build, &latest.current);
     found.retain(|objection| match objection.change() {
         Some(Change::NoDefault(_)) => known.has_earlier,
         // Where all writers have had the same names, only one of them is stored.
-        Some(change @ Change::NoAlias { is_needed: false, .. }) => {
-            let has_it =
-                |of: &StoredType| against(build, of).iter().any(|other| other.change() == Some(change));
-            known.has_earlier || !stored.iter().all(has_it)
+        Some(change @ Change::NoAlias { is_needed: false, name }) => {
+            let has_it = |of| against(build, of).iter().any(|other| other.change() == Some(change));
+            known.has_earlier || known.new_names.contains(name) || !stored.iter().all(|(of, _)| has_it(of))
         }
         _ => true,
     });
-    for of in &stored {
+    for objection in &mut found {
+        if let Objection::Edit { edit: Edit { change: Change::NoAlias { name, is_needed }, .. }, .. } =
+            objection
+        {
+            *is_needed |= known.new_names.contains(name);
+        }
+    }
+    for (of, is_rolled_back) in &stored {
         // What the latest build does not read either was given up then, or is from before a rollback.
         let given_up = against(latest, of);
-        if given_up.iter().any(|objection| objection.change().is_none()) {
-            continue;
-        }
         found.extend(against(build, of).into_iter().filter(|objection| {
-            // A name that has disappeared in an earlier deploy was removed, and not renamed.
-            let is_about_latest = matches!(
-                objection.change(),
-                Some(Change::Renamed { .. } | Change::NoAlias { .. } | Change::NoDefault(_))
-            );
-            !is_about_latest && !given_up.iter().any(|other| other.is_like(objection))
+            let is_settled = match objection.change() {
+                // A name that has disappeared in an earlier deploy was removed, and not renamed. A rollback removes none.
+                Some(Change::Renamed { .. } | Change::NoAlias { .. }) => !is_rolled_back,
+                Some(Change::NoDefault(_)) => true,
+                _ => false,
+            };
+            !is_settled && !given_up.iter().any(|other| other.is_like(objection))
         }));
     }
     found
@@ -181,7 +198,9 @@ impl Objection {
     }
 
     fn is_like(&self, other: &Self) -> bool {
-        let (Self::Edit { edit, .. }, Self::Edit { edit: other, .. }) = (self, other) else { return false };
+        let (Self::Edit { edit, .. }, Self::Edit { edit: other, .. }) = (self, other) else {
+            return self == other;
+        };
         let are_retyped =
             matches!((&edit.change, &other.change), (Change::Retyped { .. }, Change::Retyped { .. }));
         edit.path == other.path && (are_retyped || edit.change == other.change)
@@ -209,7 +228,7 @@ impl Advice<'_> {
         let current = &self.build.current;
         if self.build.types().all(|own| own.tag != tag) {
             return format!(
-                "its values have the tag `{tag}`, and its type `{}`: write `#[wire(tag = \"{tag}\")]`",
+                "its values have the tag `{tag}`, and its type `{}`: keep that type. If it is only renamed, write `#[wire(tag = \"{tag}\")]`",
                 current.tag
             );
         }
@@ -224,11 +243,15 @@ impl Advice<'_> {
         format!("version {version} may be stored, and this build cannot read it: {fix}")
     }
 
-    fn on_edit(&self, Edit { path, change }: &Edit) -> String {
+    fn on_edit(&self, Edit { path, within, change }: &Edit) -> String {
         let at = |name: &str| path.iter().map(String::as_str).chain([name]).collect::<Vec<_>>().join(".");
         let is_python = self.build.sort == Sort::Python;
+        let convert = || match within {
+            Within::Value => self.new_version(),
+            Within::Row | Within::Key => "add a collection of the new type, and move the rows".to_owned(),
+        };
         let alias = |name: &str| match is_python {
-            true => format!("keep the name, or {}", self.new_version()),
+            true => format!("keep the name, or {}", convert()),
             false => format!("write `#[serde(alias = \"{name}\")]`"),
         };
         let default = if is_python { "give it a default" } else { "write `#[serde(default)]`" };
@@ -239,7 +262,7 @@ impl Advice<'_> {
                 if at("") == new[..new.rfind('.').map_or(0, |dot| dot + 1)] {
                     alias(gone)
                 } else {
-                    self.new_version()
+                    convert()
                 },
                 retirement(self.build.sort, &format!("{}.{gone}", given_name(self.name)))
             ),
@@ -262,9 +285,12 @@ impl Advice<'_> {
                 if *is_needed { String::new() } else { self.until_migrated() }
             ),
             Change::Retyped { from, to } => {
-                let place =
-                    if path.is_empty() { "the value".to_owned() } else { format!("`{}`", path.join(".")) };
-                format!("{place} has changed from {from} to {to}: keep its type, or {}", self.new_version())
+                let place = match within {
+                    _ if path.is_empty() => "the value".to_owned(),
+                    Within::Key => format!("the key of `{}`", path.join(".")),
+                    Within::Value | Within::Row => format!("`{}`", path.join(".")),
+                };
+                format!("{place} has changed from {from} to {to}: keep its type, or {}", convert())
             }
         }
     }

@@ -9,7 +9,7 @@ use crate::render::text::listed;
 use crate::survey::Survey;
 
 /// The codes that only nodes report. A code of a later release is shown as `other`.
-pub(super) const CODES: [&str; 57] = [
+pub(super) const CODES: [&str; 59] = [
     "cannot-open",
     "opening",
     "unresponsive",
@@ -28,6 +28,8 @@ pub(super) const CODES: [&str; 57] = [
     "split-waits",
     "two-stores",
     "restored-folder",
+    "deploy-refused",
+    "deploy-unchecked",
     "kind-missing",
     "reminder-failing",
     "reminder-overdue",

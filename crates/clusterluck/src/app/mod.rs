@@ -42,8 +42,10 @@ mod workflows;
 
 use std::any::Any;
 use std::fmt;
+use std::time::Duration;
 
 use durable::names::{Changes, EventStream, Index, Register, Server, SortKey};
+use durable::seams::hosting::HostingService;
 use durable::{Feed, Kind, Settings, Stream};
 use genserver::{GenServer, Resources, Wire};
 use netkernel::BoxFuture;
@@ -266,7 +268,7 @@ impl App {
                     declaration.apply(&layer.service, &resources)?;
                 }
                 stored_types.retired.iter().for_each(|name| layer.service.retire(name));
-                layer.service.open(layer.complete(settings, founder.as_deref())).await?;
+                layer.service.open_early(layer.complete(settings, founder.as_deref())).await?;
                 #[cfg(feature = "worker")]
                 for worker in workers {
                     worker.start(&layer.service.caller()).map_err(StartError::Worker)?.detach();
@@ -279,7 +281,12 @@ impl App {
             let starting = crate::service::Exporter::start_app(builder.probes.clone(), builder.start());
             #[cfg(not(feature = "service"))]
             let starting = builder.start();
-            Ok(Node::of(starting.await?))
+            let cluster = starting.await?;
+            if let Err(refused) = cluster.durable_service().confirm(true).await {
+                cluster.shutdown(Duration::from_secs(1)).await;
+                return Err(refused.into());
+            }
+            Ok(Node::of(cluster))
         })
     }
 }

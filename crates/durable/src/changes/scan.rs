@@ -30,12 +30,17 @@ pub(super) async fn page(
     let states = reading.page().await?;
     let position = |state: &Bytes, row| ScanPosition { name: state.slice(prefix.len()..), row };
     let (mut events, mut bytes) = (Vec::new(), 0);
+    let later_names = leader.state().schemas.later_names(&leader.node, subject.kind);
     for (state, value) in states.rows {
         let key = leader.term.health.parsed(parse_state(&state))?;
         let Some(field) = subject.field else {
             events.push(StoredChange::State(value).event(&key, version));
             continue;
         };
+        if let Some(Err(reason)) = later_names.as_ref().map(|names| names.check_state_row(&value)) {
+            events.push(StoredChange::Unreadable(reason).event(&key, version));
+            continue;
+        }
         let header = header_in(&value, field).or_else(|| renamed_header(leader, subject.kind, &value, field));
         let Some(header) = header.filter(|header| header.len() > 0) else { continue };
         if events.len() >= limit || bytes >= BATCH_BYTES_MAX {
@@ -73,6 +78,7 @@ fn renamed_header(leader: &Leader, kind: &str, row: &[u8], field: &str) -> Optio
 
 /// Converts the states of earlier versions, and those without field names. A reader has only the present type, or none.
 pub(crate) fn upgrade(leader: &Leader, subject: Subject<'_>, events: &mut [StoredEvent]) {
+    mark_later_names(leader, subject, events);
     let (None, Ok(kind)) = (subject.field, leader.node.kind(subject.kind)) else { return };
     let system = &leader.node.system;
     for event in events {
@@ -85,6 +91,21 @@ pub(crate) fn upgrade(leader: &Leader, subject: Subject<'_>, events: &mut [Store
         // Otherwise the reader reports it.
         if let Some(value) = converted.next() {
             event.value = encode(&StoredChange::State(encode(&Expiring { expires_ms: None, value })));
+        }
+    }
+}
+
+/// Makes a change fail if it has a field under a [later name](crate::later_names), which its reader would take for empty.
+fn mark_later_names(leader: &Leader, subject: Subject<'_>, events: &mut [StoredEvent]) {
+    let Some(names) = leader.state().schemas.later_names(&leader.node, subject.kind) else { return };
+    for event in events {
+        let checked = match (postcard::from_bytes(&event.value), subject.field) {
+            (Ok(StoredChange::State(row)), _) => names.check_state_row(&row),
+            (Ok(StoredChange::Set { value, .. }), Some(field)) => names.check_row_of(field, &value),
+            _ => Ok(()),
+        };
+        if let Err(reason) = checked {
+            event.value = encode(&StoredChange::Unreadable(reason));
         }
     }
 }

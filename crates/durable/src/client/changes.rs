@@ -75,6 +75,7 @@ impl<T> Changed<T> {
     pub(crate) fn decode(system: &System, event: &StoredEvent, decode: Decode<T>) -> Result<Self, String> {
         let value = match postcard::from_bytes(&event.value) {
             Ok(StoredChange::Deleted) => Ok(None),
+            Ok(StoredChange::Unreadable(reason)) => Err(reason),
             Ok(change) => system.scope(|| decode(system, change)).map(Some),
             Err(error) => Err(error.to_string()),
         };
@@ -94,7 +95,9 @@ pub(crate) fn decode_row<K: DeserializeOwned, V: DeserializeOwned>(
         }
         StoredChange::Removed { row } => Ok(RowChange::Removed(ordered::decode(&row)?.0)),
         StoredChange::DroppedBefore(number) => Ok(RowChange::DroppedBefore(number)),
-        StoredChange::State(_) | StoredChange::Deleted => Err("it is no row".to_owned()),
+        StoredChange::State(_) | StoredChange::Deleted | StoredChange::Unreadable(_) => {
+            Err("it is no row".to_owned())
+        }
     }
 }
 

@@ -2,10 +2,11 @@
 //!
 //! It reads one snapshot, as a backup does, so it also works on a store of 0.1.6. It keeps one page of states with one page of their rows.
 
+mod history;
 mod reading;
 mod report;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,9 +17,10 @@ use shards::ShardId;
 use shards::rows::Span;
 use tokio::time::Instant;
 
+use self::history::History;
 use self::reading::{Collection, Reader};
 pub use self::report::DataCheck;
-use self::report::{Finding, Loss};
+use self::report::Finding;
 use crate::client::backup::Backup;
 use crate::client::caller::Caller;
 use crate::error::Error;
@@ -28,10 +30,10 @@ use crate::format::rows::collections::elements;
 use crate::format::rows::reminders::{Scheduled, parse_scheduled};
 use crate::format::rows::turns::{parse_state, state as state_row};
 use crate::format::rows::{Expiring, Row, end_of};
-use crate::format::schema::{Encoded, Sort};
+use crate::format::schema::Sort;
 use crate::format::wire::Message;
 use crate::program::Program;
-use crate::verdict::{Refusal, ShardSchemas};
+use crate::verdict::Refusal;
 
 /// Gets the check so far, and the number of keys in the store.
 pub type Progress<'a> = &'a mut (dyn FnMut(&DataCheck, u64) + Send);
@@ -56,11 +58,12 @@ pub(crate) async fn run(
     if readers.is_empty() {
         return Ok(report);
     }
-    let described = readers.keys().map(|name| (name.clone(), described_fields(name, &shards))).collect();
+    let history = |(name, own): (&String, _)| Some((name.clone(), History::of(name, own, &shards)?));
+    let histories = program.schemas.by_name.iter().filter_map(history).collect();
     let mut check = Check {
         program,
         snapshot: store.backup().await?,
-        described,
+        histories,
         report,
         progress,
         shown: Instant::now(),
@@ -73,8 +76,7 @@ pub(crate) async fn run(
 struct Check<'a> {
     program: &'a Program,
     snapshot: Backup,
-    /// By kind, the fields of the accepted builds. The check at the start has decided whether one of those was renamed.
-    described: BTreeMap<String, BTreeSet<String>>,
+    histories: BTreeMap<String, History>,
     report: DataCheck,
     progress: Progress<'a>,
     shown: Instant,
@@ -128,13 +130,17 @@ impl Check<'_> {
             states.push(decode::<Expiring<Tagged>>(&value)?.value);
         }
         // The rows of keys of one length are adjacent.
-        let mut by_length = BTreeMap::<usize, BTreeMap<Bytes, (&Key, Collection)>>::new();
-        for (key, (finding, collections)) in keys.iter().zip(reader.states(&states).await?) {
+        let mut by_length = BTreeMap::<usize, BTreeMap<Bytes, (&Key, &Tagged, Collection)>>::new();
+        let read = reader.states(&states).await?;
+        for ((key, state), (mut finding, collections)) in keys.iter().zip(&states).zip(read) {
             self.report.keys += 1;
+            if let Some(history) = self.histories.get(key.kind()) {
+                finding = history.of_state(finding, state);
+            }
             self.add(key, "", finding);
             for collection in collections {
                 let prefix = elements(key, collection.header.id());
-                by_length.entry(prefix.len()).or_default().insert(prefix, (key, collection));
+                by_length.entry(prefix.len()).or_default().insert(prefix, (key, state, collection));
             }
         }
         for (length, owners) in by_length {
@@ -144,10 +150,8 @@ impl Check<'_> {
             while !span.is_empty() {
                 let rows = self.read(shard, &mut span).await?;
                 for rows in rows.chunk_by(|(one, _), (other, _)| one.get(..length) == other.get(..length)) {
-                    if let Some((key, collection)) =
-                        rows[0].0.get(..length).and_then(|prefix| owners.get(prefix))
-                    {
-                        self.rows(reader, (key, collection), rows, length).await?;
+                    if let Some(owner) = rows[0].0.get(..length).and_then(|prefix| owners.get(prefix)) {
+                        self.rows(reader, owner, rows, length).await?;
                     }
                 }
             }
@@ -159,7 +163,7 @@ impl Check<'_> {
     async fn rows(
         &mut self,
         reader: &mut Reader<'_>,
-        (key, collection): (&Key, &Collection),
+        (key, state, collection): &(&Key, &Tagged, Collection),
         rows: &[(Bytes, Bytes)],
         length: usize,
     ) -> Result<(), Error> {
@@ -168,7 +172,10 @@ impl Check<'_> {
         let rows = rows.iter().map(|(row, value)| (row.slice(length..), value.clone()));
         let rows = Vec::from_iter(rows.filter(|(row, _)| (&kept.from..&kept.until).contains(&row)));
         let what = format!(", a row of `{}`", collection.field);
-        for finding in reader.rows(collection, &rows).await? {
+        for ((_, row), mut finding) in rows.iter().zip(reader.rows(collection, &rows).await?) {
+            if let Some(history) = self.histories.get(key.kind()) {
+                finding = history.of_row(finding, (state, collection.header.id()), row);
+            }
             self.add(key, &what, finding);
         }
         Ok(())
@@ -177,9 +184,6 @@ impl Check<'_> {
     fn add(&mut self, key: &Key, what: &str, mut finding: Finding) {
         if let Finding::Read(losses) = &mut finding {
             losses.retain(|loss| !self.program.schemas.is_field_retired(key.kind(), &loss.field));
-            for Loss { field, is_beside_new } in losses {
-                *is_beside_new &= self.described.get(key.kind()).is_none_or(|fields| !fields.contains(field));
-            }
         }
         self.report.add(key, what, finding);
     }
@@ -195,20 +199,6 @@ fn waiting(row: &[u8], value: &[u8]) -> Result<(Key, String, Tagged), Error> {
     let (key, name) = parse_scheduled(row).ok_or(Error::UnreadableReply)?;
     let what = name.map_or_else(|| MESSAGE.to_owned(), |name| format!(", the reminder `{name}`"));
     Ok((key, what, decode::<Scheduled>(value)?.message))
-}
-
-fn described_fields(name: &str, shards: &[ShardSchemas]) -> BTreeSet<String> {
-    let mut writers = Vec::<&Encoded>::new();
-    for writer in shards.iter().filter_map(|shard| shard.get(name)).flat_map(|(known, _)| known.writers()) {
-        if !writers.contains(&writer) {
-            writers.push(writer);
-        }
-    }
-    let mut fields = BTreeSet::new();
-    for schema in writers.into_iter().filter_map(Encoded::decode) {
-        fields.extend(schema.current.structure.members().into_iter().flat_map(|member| member.names.clone()));
-    }
-    fields
 }
 
 fn all_with(prefix: Bytes) -> Span {

@@ -186,7 +186,7 @@ fn losses(stored: &[u8], ignored: &Ignored, rewrite: &Rewrite<'_>) -> Result<Vec
     let (written, _) = rewrite(stored, ignored.form)?;
     let unwritten = edits::unwritten_fields(&stored::decode(stored)?, &stored::decode(&written)?);
     let loss = |field| Loss {
-        is_beside_new: unwritten.iter().any(|(name, is_beside)| *name == field && *is_beside),
+        may_be_renamed: unwritten.iter().any(|(name, is_beside)| *name == field && *is_beside),
         field,
     };
     Ok(unknown.fields_with_values().into_iter().map(loss).collect())
@@ -231,7 +231,7 @@ async fn foreign_rows(
 
 fn unwritten(stored: &Tree, written: &Tree) -> Vec<Loss> {
     let fields = edits::unwritten_fields(stored, written).into_iter();
-    fields.map(|(field, is_beside_new)| Loss { field, is_beside_new }).collect()
+    fields.map(|(field, may_be_renamed)| Loss { field, may_be_renamed }).collect()
 }
 
 fn finding(read: Result<Vec<Loss>, String>) -> Finding {

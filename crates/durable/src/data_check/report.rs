@@ -19,7 +19,7 @@ pub struct DataCheck {
     pub unreadable: u64,
     /// The values with a field that their type lacks. That field stays stored.
     pub losing: u64,
-    /// Those among them that also lack a field of their type, where the start cannot tell whether that is a rename.
+    /// Those among them where that may be a rename which the start cannot see, as in a flattened or tagged part.
     pub renamed: u64,
     /// The rows whose type is unknown, because a struct around their collection does not derive `Wire`.
     pub unchecked: u64,
@@ -39,15 +39,14 @@ pub(super) enum Finding {
 /// A stored field that a type lacks.
 pub(super) struct Loss {
     pub(super) field: String,
-    /// Its struct lacks a field of that type.
-    pub(super) is_beside_new: bool,
+    pub(super) may_be_renamed: bool,
 }
 
 impl DataCheck {
     /// Whether the build would start, and read every value. A field that is only removed does not count.
     #[must_use]
     pub fn is_clean(&self) -> bool {
-        self.refusals.is_empty() && self.unreadable == 0 && self.renamed == 0
+        self.refusals.is_empty() && self.unreadable == 0 && self.renamed == 0 && self.unchecked == 0
     }
 
     /// `what` is empty for a state.
@@ -56,9 +55,9 @@ impl DataCheck {
         let (count, reason) = match finding {
             Finding::Unreadable(reason) => (increased(&mut self.unreadable), reason),
             Finding::Unchecked(reason) => (increased(&mut self.unchecked), reason),
-            Finding::Read(losses) => match losses.iter().max_by_key(|loss| loss.is_beside_new) {
+            Finding::Read(losses) => match losses.iter().max_by_key(|loss| loss.may_be_renamed) {
                 None => return,
-                Some(Loss { field, is_beside_new: true }) => {
+                Some(Loss { field, may_be_renamed: true }) => {
                     self.losing += 1;
                     let advice =
                         "may have been renamed: give the new field that alias, or declare it as retired";

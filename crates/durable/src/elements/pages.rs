@@ -37,6 +37,10 @@ fn header(
         if let Some((_, header)) = collections.iter().find(|(path, _)| path == field) {
             return Ok(Some(*header));
         }
+        let later_names = state.schemas.later_names(&leader.node, key.kind());
+        if let Some(Err(reason)) = later_names.map(|names| names.check_state(&stored)) {
+            return Err(Error::invalid(format_args!("`{key}` cannot be read: {reason}")));
+        }
         // An older build may have stored the state, whose next turn adds or renames the field.
         let current =
             leader.node.kind(key.kind()).ok().and_then(|kind| kind.collections(&leader.node.system, &stored));

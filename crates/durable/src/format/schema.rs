@@ -1,8 +1,11 @@
 //! The types of one kind in one build, and those that a shard has accepted for it.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use values::signature::Structure;
+use values::stored::edits::{self, Change, Reading};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::registers::KIND_PREFIX;
@@ -48,6 +51,10 @@ pub(crate) struct Accepted {
     pub(crate) is_removed: bool,
     /// The [id](change_id) of a change that an operator has accepted.
     pub(crate) waived: Option<u32>,
+    /// The type of the last migration, with the removed fields that its values still have.
+    pub(crate) with_leftovers: Option<Encoded>,
+    /// The names that replaced others before that migration. They are stored, so they are not the aliases.
+    pub(crate) new_names: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +62,8 @@ pub(crate) struct Build {
     pub(crate) schema: Encoded,
     /// The shard may have values that it has written.
     pub(crate) has_written: bool,
+    /// The order of first acceptance.
+    generation: u32,
 }
 
 /// A request about the [`Accepted`] rows of a shard.
@@ -69,7 +78,11 @@ pub(crate) enum SchemaRequest {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum SchemaChange {
     Accept(Encoded),
+    /// Accepts a build that has passed only because no shard has keys. The earlier builds are no rollback from it.
+    Replace(Encoded),
     Remove,
+    /// Removes a name without keys that a rollback has taken back, so that it is new when it returns.
+    Forget,
     Waive(u32),
 }
 
@@ -97,7 +110,7 @@ impl Schema {
     /// Changes with the type of the states, or with that of the rows in a field.
     pub(crate) fn fingerprint(&self, field: Option<&str>) -> u64 {
         let StoredType { version, structure, .. } = &self.current;
-        let json = match field.and_then(|field| field.split('.').try_fold(structure, member)) {
+        let json = match field.and_then(|field| field_at(structure, field)) {
             Some(rows) => serde_json::to_vec(rows),
             None => serde_json::to_vec(&(version, structure)),
         };
@@ -105,9 +118,24 @@ impl Schema {
     }
 }
 
+/// The type of the field with this path.
+pub(crate) fn field_at<'a>(of: &'a Structure, path: &str) -> Option<&'a Structure> {
+    path.split('.').try_fold(of, member)
+}
+
 fn member<'a>(of: &'a Structure, name: &str) -> Option<&'a Structure> {
     let Structure::Struct(fields) = of.opened() else { return None };
     fields.iter().find(|field| field.names.iter().any(|known| known == name)).map(|field| &field.of)
+}
+
+impl StoredType {
+    /// Its names for the fields and variants that `other` has under fewer names.
+    pub(crate) fn names_unknown_to(&self, other: &Self) -> Vec<String> {
+        let edits = edits::between(&self.structure, &other.structure, Reading::Plain).into_iter();
+        edits
+            .filter_map(|edit| if let Change::NoAlias { name, .. } = edit.change { Some(name) } else { None })
+            .collect()
+    }
 }
 
 impl Encoded {
@@ -140,14 +168,28 @@ impl Accepted {
         self.builds.iter().filter(|build| build.has_written).map(|build| &build.schema)
     }
 
+    /// Whether the latest build is a rollback from this one.
+    pub(crate) fn is_rolled_back(&self, schema: &Encoded) -> bool {
+        self.generation(schema) > self.builds.last().map(|latest| latest.generation)
+    }
+
+    fn generation(&self, schema: &Encoded) -> Option<u32> {
+        self.builds.iter().find(|build| build.schema == *schema).map(|build| build.generation)
+    }
+
     /// Makes a schema the latest. Any caller writes registers, so no leader can note who has.
     pub(crate) fn accept(&mut self, name: &str, schema: Encoded, has_keys: bool) {
         self.has_earlier = has_keys && (self.has_earlier || self.builds.is_empty());
         self.builds.iter_mut().for_each(|build| build.has_written &= has_keys);
         let has_written = name.starts_with(KIND_PREFIX) || self.writers().any(|writer| *writer == schema);
         self.waived.take_if(|id| *id == change_id(name, Some(&schema)));
+        if !has_keys {
+            (self.with_leftovers, self.new_names) = (None, BTreeSet::new());
+        }
+        let next = self.builds.iter().map(|build| build.generation.saturating_add(1)).max();
+        let generation = self.generation(&schema).or(next).unwrap_or_default();
         self.builds.retain(|build| build.schema != schema);
-        self.builds.push(Build { schema, has_written });
+        self.builds.push(Build { schema, has_written, generation });
         self.is_removed = false;
         self.forget_oldest();
     }
@@ -158,17 +200,40 @@ impl Accepted {
             return !std::mem::replace(&mut build.has_written, true);
         }
         let before_latest = self.builds.len().saturating_sub(1);
-        self.builds.insert(before_latest, Build { schema: schema.clone(), has_written: true });
+        self.builds.insert(before_latest, Build { schema: schema.clone(), has_written: true, generation: 0 });
         self.forget_oldest();
         true
     }
 
     /// All values have this type now, so no rollback to another is a known one.
     pub(crate) fn end_migration(&mut self, schema: &Encoded) {
+        if let Some(own) = schema.decode() {
+            self.note_remains(&own);
+        }
         let latest = self.builds.pop().filter(|latest| latest.schema != *schema);
-        self.builds =
-            [Build { schema: schema.clone(), has_written: true }].into_iter().chain(latest).collect();
+        self.builds = [Build { schema: schema.clone(), has_written: true, generation: 0 }]
+            .into_iter()
+            .chain(latest)
+            .collect();
         self.has_earlier = false;
+    }
+
+    /// Keeps what still counts of the builds that a migration makes it forget.
+    fn note_remains(&mut self, own: &Schema) {
+        let is_same_version = |earlier: &Schema| earlier.current.version == own.current.version;
+        let mut kept = own.clone();
+        for earlier in
+            self.writers().chain(&self.with_leftovers).filter_map(Encoded::decode).filter(is_same_version)
+        {
+            edits::add_leftovers(&mut kept.current.structure, &earlier.current.structure);
+        }
+        self.with_leftovers = (kept.current.structure != own.current.structure).then(|| kept.encode());
+        let others = self.writers().filter_map(Encoded::decode).filter(is_same_version);
+        let new_names =
+            BTreeSet::from_iter(others.flat_map(|other| own.current.names_unknown_to(&other.current)));
+        if !new_names.is_empty() {
+            self.new_names = new_names;
+        }
     }
 
     /// Adds what another shard has accepted.
@@ -181,11 +246,13 @@ impl Accepted {
         self.has_earlier |= other.has_earlier;
         self.is_removed = other.is_removed;
         self.waived = other.waived.or(self.waived);
+        self.with_leftovers = other.with_leftovers.or(self.with_leftovers.take());
+        self.new_names.extend(other.new_names);
         self.forget_oldest();
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.builds.iter().map(|build| build.schema.len()).sum()
+        self.builds.iter().map(|build| &build.schema).chain(&self.with_leftovers).map(Encoded::len).sum()
     }
 
     fn forget_oldest(&mut self) {

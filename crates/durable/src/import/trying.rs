@@ -26,6 +26,30 @@ impl Shard<'_> {
         is_stored: bool,
     ) -> Result<Tried, Error> {
         let Some(key) = keys.first() else { return Ok(Vec::new()) };
+        let mut tried = self.try_with_types((key, keys), rows, subject, is_stored).await?;
+        let later_names = self.leader.state().schemas.later_names(&self.leader.node, key.kind());
+        if let Some(names) = later_names.filter(|_| is_stored) {
+            for (row, tried) in rows.iter().zip(&mut tried) {
+                let checked = match subject {
+                    Subject::Value { .. } => decode(&row.value).and_then(|state| names.check_state(&state)),
+                    Subject::Row { field, .. } => names.check_row_of(field, &row.value),
+                    Subject::Collections | Subject::Call { .. } => Ok(()),
+                };
+                if let Err(reason) = checked {
+                    *tried = Err(reason.into());
+                }
+            }
+        }
+        Ok(tried)
+    }
+
+    async fn try_with_types(
+        &self,
+        (key, keys): (&Key, &[Key]),
+        rows: &[ImportRow],
+        subject: &Subject,
+        is_stored: bool,
+    ) -> Result<Tried, Error> {
         let node = &self.leader.node;
         match (subject, Foreign::of(self.kind)) {
             (Subject::Value { value_type }, _) if key.kind().starts_with(KIND_PREFIX) => {

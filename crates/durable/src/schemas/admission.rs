@@ -1,5 +1,6 @@
 //! The task that compares a node's declarations with the store, and then lets it run them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -118,8 +119,11 @@ async fn compare(client: &Client, schemas: &Schemas) -> Result<Verdict, Error> {
             Ok(Verdict::Passes)
         }
         Some(error) => Err(error),
-        None if record(client, schemas, routes.into_iter().zip(&shards)).await? => Ok(Verdict::Recorded),
-        None => Ok(Verdict::Passes),
+        None => {
+            let replaced = schemas.passing_without_keys(&shards);
+            let is_recorded = record(client, (schemas, &replaced), routes.into_iter().zip(&shards)).await?;
+            Ok(if is_recorded { Verdict::Recorded } else { Verdict::Passes })
+        }
     }
 }
 
@@ -131,7 +135,7 @@ async fn catch_up(client: &Client, schemas: &Schemas) -> Result<bool, Error> {
     }
     let of_shard = async |route| {
         let shard = client.read_schemas(route, deadline).await?;
-        record(client, schemas, [(route, &shard)]).await
+        record(client, (schemas, &BTreeSet::new()), [(route, &shard)]).await
     };
     let recorded = join_all(client.shards(deadline).await?.routes().map(of_shard)).await;
     Ok(recorded.iter().all(|recorded| *recorded == Ok(true)))
@@ -139,31 +143,42 @@ async fn catch_up(client: &Client, schemas: &Schemas) -> Result<bool, Error> {
 
 async fn record(
     client: &Client,
-    schemas: &Schemas,
+    (schemas, replaced): (&Schemas, &BTreeSet<String>),
     shards: impl IntoIterator<Item = (Route, &ShardSchemas)>,
 ) -> Result<bool, Error> {
     let mut operations = Vec::new();
     for (route, shard) in shards {
         let request =
             |(name, change)| (route.into(), Operation::Schemas(SchemaRequest::Change { name, change }));
-        operations.extend(changes(schemas, shard).into_iter().map(request));
+        operations.extend(changes(schemas, replaced, shard).into_iter().map(request));
     }
     let stored = client.ask_each::<bool>(operations, client.deadline(Some(ANSWER_WITHIN))).await?;
     Ok(stored.iter().all(|is_stored| *is_stored))
 }
 
 /// What makes a program the latest of a shard.
-fn changes(schemas: &Schemas, shard: &ShardSchemas) -> Vec<(String, SchemaChange)> {
+fn changes(
+    schemas: &Schemas,
+    replaced: &BTreeSet<String>,
+    shard: &ShardSchemas,
+) -> Vec<(String, SchemaChange)> {
     let mut changes = Vec::new();
     for (name, own) in &schemas.by_name {
         if !shard.get(name).is_some_and(|(known, _)| known.is_up_to_date(own)) {
-            changes.push((name.clone(), SchemaChange::Accept(own.clone())));
+            let change = if replaced.contains(name) { SchemaChange::Replace } else { SchemaChange::Accept };
+            changes.push((name.clone(), change(own.clone())));
         }
     }
+    let is_rollback = schemas
+        .by_name
+        .keys()
+        .filter_map(|name| shard.get(name))
+        .any(|(known, _)| known.is_removed && known.latest().is_some());
+    let removal = if is_rollback { SchemaChange::Forget } else { SchemaChange::Remove };
     for (name, (known, _)) in shard.iter().filter(|(name, _)| !schemas.by_name.contains_key(*name)) {
         let is_waived = known.waived == Some(change_id(name, None));
         if !known.is_removed && (schemas.is_complete || schemas.is_retired(name) || is_waived) {
-            changes.push((name.clone(), SchemaChange::Remove));
+            changes.push((name.clone(), removal.clone()));
         }
     }
     changes

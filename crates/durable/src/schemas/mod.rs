@@ -17,7 +17,7 @@ use shards::Broken;
 
 use crate::format::rows::end_of;
 use crate::format::rows::turns::state as state_row;
-use crate::format::schema::{SCHEMAS_VERSION, SchemaChange, SchemaPage, SchemaRequest};
+use crate::format::schema::{Accepted, SCHEMAS_VERSION, SchemaChange, SchemaPage, SchemaRequest};
 use crate::format::wire::{Reply, TURN_BYTES_MAX};
 use crate::leader::Leader;
 
@@ -53,10 +53,12 @@ async fn read(leader: &Leader, from: &str) -> Result<SchemaPage, Broken> {
 /// Returns whether it is stored.
 async fn apply(leader: &Leader, name: &str, change: SchemaChange) -> Result<bool, Broken> {
     let is_valid = match &change {
-        SchemaChange::Accept(schema) => {
+        SchemaChange::Accept(schema) | SchemaChange::Replace(schema) => {
             keyed::Key::new(name, "any").is_ok() && schema.len() <= TURN_BYTES_MAX
         }
-        SchemaChange::Remove | SchemaChange::Waive(_) => leader.state().schemas.get(name).is_some(),
+        SchemaChange::Remove | SchemaChange::Forget | SchemaChange::Waive(_) => {
+            leader.state().schemas.get(name).is_some()
+        }
     };
     // A refused node must be able to read a restored store before its reminders run.
     let is_allowed = !leader.term.is_read_only || matches!(change, SchemaChange::Waive(_));
@@ -69,8 +71,15 @@ async fn apply(leader: &Leader, name: &str, change: SchemaChange) -> Result<bool
     let state = &mut *leader.state();
     let has_keys = had_keys || state.schemas.has_written(name);
     let write = state.schemas.change(name, |accepted| match change {
-        SchemaChange::Accept(schema) => accepted.accept(name, schema, has_keys),
-        SchemaChange::Remove => accepted.is_removed = true,
+        SchemaChange::Replace(schema) if !has_keys => {
+            accepted.builds.clear();
+            accepted.accept(name, schema, has_keys);
+        }
+        SchemaChange::Accept(schema) | SchemaChange::Replace(schema) => {
+            accepted.accept(name, schema, has_keys)
+        }
+        SchemaChange::Forget if !has_keys => *accepted = Accepted { is_removed: true, ..Accepted::default() },
+        SchemaChange::Remove | SchemaChange::Forget => accepted.is_removed = true,
         SchemaChange::Waive(id) => accepted.waived = Some(id),
     });
     leader.submit(state, vec![write], []);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::select_ok;
 use genserver::{Cx, GenServer, Wire};
 use netkernel::NodeId;
-use shards::OpenError;
+use shards::{OpenError, Settings};
 
 pub use crate::build_id::build_of_program;
 pub use crate::client::barrier::{InTurn, with_requests, without_requests};
@@ -35,6 +35,9 @@ pub trait HostingService {
     /// still fail. Its server leaves memory after each turn.
     fn stand_in<S: GenServer + Wire>(&self, prefix: &'static str, how: Kind<S>);
 
+    /// As [`Service::open`], for a node that does not receive messages yet, not even its own. Call `confirm` once it does.
+    fn open_early(&self, settings: Settings) -> impl Future<Output = Result<(), OpenError>> + Send;
+
     /// For declarations after the store was opened. On a node that is alone it waits for the store's verdict, as `open` does.
     ///
     /// Until the program `is_complete`, it may still declare a stored kind. A new kind beside that is then held, and is no error.
@@ -52,6 +55,10 @@ impl HostingService for Service {
 
     fn stand_in<S: GenServer + Wire>(&self, prefix: &'static str, how: Kind<S>) {
         self.node().add_stand_in(prefix, Arc::new(how));
+    }
+
+    async fn open_early(&self, settings: Settings) -> Result<(), OpenError> {
+        self.open_unconfirmed(settings).await.map(drop)
     }
 
     async fn confirm(&self, is_complete: bool) -> Result<(), OpenError> {

@@ -43,9 +43,7 @@ pub(super) fn scan(
     let find = move |state: &State, _: &Cached<'_>| {
         let found = Found::Later(Box::new(state.gate.read(span.clone(), limit)), usize::MAX, Box::new(reply));
         let Some(names) = later_names.clone() else { return Ok(found) };
-        Ok(found.checking(move |row| {
-            postcard::from_bytes::<Expiring<Tagged>>(row).map_or(Ok(()), |row| names.check_state(&row.value))
-        }))
+        Ok(found.checking(move |row| names.check_state_row(row)))
     };
     reads::answer(leader, find, responder);
 }

@@ -15,7 +15,7 @@ use shards::{Broken, encode};
 use values::cbor::{Form, same_items};
 use values::signature::Structure;
 use values::stored::unknown::Unknown;
-use values::stored::{self, Place, Tree, Value};
+use values::stored::{self, Place, Tree, Value, edits};
 
 use super::key::Active;
 use super::stored::{After, Codec, Stored};
@@ -223,6 +223,14 @@ impl Converter<'_> {
         let (known, ignored) = kind.rewrite(system, state, Form::Readable)?;
         let mut tree: Tree = stored::decode(&known)?;
         let collections = Header::all_in(&tree);
+        // A null would remove nothing, so no later check would see its name.
+        let structure = kind.structure();
+        if let Some((field, _)) =
+            edits::unknown_fields(&structure, &patch).iter().find(|(_, has_value)| !has_value)
+        {
+            return Err(format!("`{field}`: its type has no such field"));
+        }
+        drop_replaced_variants(&structure, &mut tree, &patch);
         tree.merge(patch);
         let after = Header::all_in(&tree);
         let mut changed =
@@ -230,7 +238,7 @@ impl Converter<'_> {
         if let Some((field, _)) = changed.next() {
             return Err(format!("`{field}`: only a handler can change a collection"));
         }
-        parse_keys(&kind.structure(), &mut tree);
+        parse_keys(&structure, &mut tree);
         let given = ordered::joined(Form::Readable.mark(), &tree.encode());
         let (readable, unread) = rewrite(&given, Form::Readable)?;
         no_unknown_field(&unread, &given, &rewrite)?;
@@ -278,6 +286,28 @@ async fn finish_turn(server: &mut dyn Server, link: &Link, kind: &dyn AnyKind) -
         Ok(Outcome::Continue | Outcome::Stop) => Ok(()),
         Err(exit) => Err(exit.to_string()),
     }
+}
+
+/// A variant with data is a map with one entry, so a merge would put another variant beside it.
+fn drop_replaced_variants(of: &Structure, value: &mut Tree, patch: &Tree) {
+    if let Structure::Option(of) = of {
+        return drop_replaced_variants(of, value, patch);
+    }
+    let (Tree::Map(entries), Tree::Map(changes)) = (value, patch) else { return };
+    entries.retain_mut(|(name, value)| {
+        let Some((_, change)) = changes.iter().find(|(changed, _)| changed.name() == name.name()) else {
+            return changes.is_empty() || !matches!(of, Structure::Enum(_));
+        };
+        let within = match of.opened() {
+            Structure::Map(_, of) => Some(&**of),
+            Structure::Struct(members) | Structure::Enum(members) => {
+                members.iter().find(|member| member.names.contains(&name.name())).map(|member| &member.of)
+            }
+            _ => None,
+        };
+        within.into_iter().for_each(|of| drop_replaced_variants(of, value, change));
+        true
+    });
 }
 
 /// JSON has only texts as the keys of a map.

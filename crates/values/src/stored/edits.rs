@@ -10,8 +10,22 @@ use crate::signature::{Member, Structure, TimeKind};
 pub struct Edit {
     /// The fields and variants that lead to it, as the stored type names them.
     pub path: Vec<String>,
+    /// Whether that path enters a collection.
+    pub within: Within,
     /// What differs there.
     pub change: Change,
+}
+
+/// The stored value that has an [`Edit`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Within {
+    /// A state, or the value of a register.
+    #[default]
+    Value,
+    /// A row of a collection.
+    Row,
+    /// The key of such a row.
+    Key,
 }
 
 /// What an [`Edit`] is. Each names a field or a variant.
@@ -81,7 +95,9 @@ fn first_of_grown<'a>(stored: &Structure, reader: &'a Structure) -> Option<&'a S
         }
         (_, Structure::Struct(fields)) => {
             let (first, others) = fields.split_first()?;
-            (!others.iter().any(|field| field.is_required)).then_some(&first.of)
+            // A field that takes any value would take a struct whose only field it renames.
+            let is_rename = matches!(stored.opened(), Structure::Struct(_)) && takes_anything(&first.of);
+            (!is_rename && !others.iter().any(|field| field.is_required)).then_some(&first.of)
         }
         _ => {
             if let Structure::Tuple(elements) = reader {
@@ -93,31 +109,63 @@ fn first_of_grown<'a>(stored: &Structure, reader: &'a Structure) -> Option<&'a S
     }
 }
 
+fn takes_anything(of: &Structure) -> bool {
+    match of {
+        Structure::Option(of) => takes_anything(of),
+        of => *of == Structure::Any,
+    }
+}
+
 #[derive(Default)]
 struct Walk {
     path: Vec<String>,
+    within: Within,
     edits: Vec<Edit>,
-    /// The fields that only one of the types has, each with the path of its struct.
-    gone: Vec<(Vec<String>, String)>,
-    new: Vec<(Vec<String>, String)>,
+    gone: Vec<Field>,
+    new: Vec<Field>,
+}
+
+/// A field that only one of the types has.
+#[derive(PartialEq)]
+struct Field {
+    /// That of its struct.
+    path: Vec<String>,
+    within: Within,
+    name: String,
+    of: Structure,
 }
 
 impl Walk {
     fn all(stored: &Structure, reader: &Structure, reading: Reading) -> Vec<Edit> {
         let mut walk = Self::default();
         walk.compare(stored, reader, reading);
-        for (path, gone) in walk.gone {
-            let moved = || walk.new.iter().find(|(_, name)| *name == gone);
-            if let Some((at, name)) = walk.new.iter().find(|(at, _)| *at == path).or_else(moved) {
-                let new = [&at[..], std::slice::from_ref(name)].concat().join(".");
-                walk.edits.push(Edit { path, change: Change::Renamed { gone, new } });
+        let mut taken = Vec::new();
+        for gone in &walk.gone {
+            let is_beside = |new: &&Field| new.path == gone.path;
+            let candidates = walk.new.iter().filter(|new| is_beside(new) || new.name == gone.name);
+            let rank = |new: &&Field| (!is_beside(new), new.of != gone.of, taken.contains(new));
+            if let Some(new) = candidates.min_by_key(rank) {
+                taken.push(new);
+                let new = [&new.path[..], std::slice::from_ref(&new.name)].concat().join(".");
+                let change = Change::Renamed { gone: gone.name.clone(), new };
+                walk.edits.push(Edit { path: gone.path.clone(), within: gone.within, change });
             }
         }
         walk.edits
     }
 
+    fn field(&self, name: String, of: &Structure) -> Field {
+        Field { path: self.path.clone(), within: self.within, name, of: of.clone() }
+    }
+
+    fn compare_within(&mut self, within: Within, stored: &Structure, reader: &Structure) {
+        self.within = within;
+        self.compare(stored, reader, if within == Within::Key { Reading::Key } else { Reading::Plain });
+        self.within = Within::Value;
+    }
+
     fn note(&mut self, change: Change) {
-        self.edits.push(Edit { path: self.path.clone(), change });
+        self.edits.push(Edit { path: self.path.clone(), within: self.within, change });
     }
 
     fn compare(&mut self, stored: &Structure, reader: &Structure, reading: Reading) {
@@ -137,14 +185,14 @@ impl Walk {
             (Structure::Option(old), Structure::Option(new)) | (List(old), List(new)) => {
                 self.compare(old, new, reading);
             }
-            (Log(old), Log(new)) => self.compare(old, new, Reading::Plain),
+            (Log(old), Log(new)) => self.compare_within(Within::Row, old, new),
             (Map(old_key, old), Map(new_key, new)) => {
                 self.compare(old_key, new_key, reading);
                 self.compare(old, new, reading);
             }
             (Rows(old_key, old), Rows(new_key, new)) => {
-                self.compare(old_key, new_key, Reading::Key);
-                self.compare(old, new, Reading::Plain);
+                self.compare_within(Within::Key, old_key, new_key);
+                self.compare_within(Within::Row, old, new);
             }
             (Tuple(old), Tuple(new))
                 if old.len() == new.len()
@@ -171,11 +219,15 @@ impl Walk {
                     self.member(field, same, reading);
                 }
                 None if is_closed || reading != Reading::Plain => self.note(Change::Dropped(name(field))),
-                None => self.gone.extend(field.names.iter().map(|name| (self.path.clone(), name.clone()))),
+                None => {
+                    for name in &field.names {
+                        self.gone.push(self.field(name.clone(), &field.of));
+                    }
+                }
             }
         }
         for field in new.iter().filter(|field| find(old, field).is_none() && field.of != Structure::Ignored) {
-            self.new.push((self.path.clone(), name(field)));
+            self.new.push(self.field(name(field), &field.of));
             if field.is_required {
                 self.note(Change::Required(name(field)));
             }
@@ -194,7 +246,11 @@ impl Walk {
 }
 
 fn find<'a>(members: &'a [Member], like: &Member) -> Option<&'a Member> {
-    members.iter().find(|member| member.names.iter().any(|name| like.names.contains(name)))
+    members.iter().find(|member| is_same(member, like))
+}
+
+fn is_same(member: &Member, other: &Member) -> bool {
+    member.names.iter().any(|name| other.names.contains(name))
 }
 
 fn name(member: &Member) -> String {
@@ -225,6 +281,7 @@ struct Shown<'a>(&'a Structure);
 impl fmt::Display for Shown<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self.0 {
+            Structure::Integer { min: i128::MIN, max: u128::MAX } => "an integer",
             Structure::Integer { min, max } => {
                 let (letter, sign) = if *min < 0 { ('i', 1) } else { ('u', 0) };
                 return write!(formatter, "`{letter}{}`", u128::BITS - max.leading_zeros() + sign);
@@ -272,6 +329,46 @@ pub fn visit<'a>(of: &'a Structure, value: &Tree, look: &mut dyn FnMut(&'a Struc
                     visit(&member.of, item, look);
                 }
             }
+        }
+        _ => {}
+    }
+}
+
+/// The fields of a value that the described structs of its type lack, each with whether it is other than null.
+#[must_use]
+pub fn unknown_fields(of: &Structure, value: &Tree) -> Vec<(String, bool)> {
+    let mut unknown = Vec::new();
+    visit(of, value, &mut |of, part| {
+        let (Structure::Struct(fields), Tree::Map(entries)) = (of, part) else { return };
+        let stored = entries.iter().map(|(name, value)| (name.name(), *value != Tree::Null));
+        unknown.extend(stored.filter(|(name, _)| fields.iter().all(|field| !field.names.contains(name))));
+    });
+    unknown
+}
+
+/// Adds the fields that only `earlier` has. A value that `of` has rewritten still has them.
+pub fn add_leftovers(of: &mut Structure, earlier: &Structure) {
+    use Structure::{Closed, Enum, List, Log, Map, Rows, Struct, Tuple};
+    match (of, earlier.opened()) {
+        (Closed(of), _) => add_leftovers(of, earlier),
+        (Struct(members), Struct(old)) | (Enum(members), Enum(old)) => {
+            let is_struct = matches!(earlier.opened(), Struct(_));
+            for old in old.iter().filter(|old| old.of != Structure::Ignored) {
+                match members.iter_mut().find(|member| is_same(member, old)) {
+                    Some(same) => add_leftovers(&mut same.of, &old.of),
+                    None if is_struct => members.push(Member { is_required: false, ..old.clone() }),
+                    None => {}
+                }
+            }
+        }
+        (Structure::Option(of), Structure::Option(old))
+        | (List(of), List(old))
+        | (Log(of), Log(old))
+        | (Map(_, of), Map(_, old))
+        | (Rows(_, of), Rows(_, old)) => add_leftovers(of, old),
+        (Structure::Option(of), _) => add_leftovers(of, earlier),
+        (Tuple(elements), Tuple(old)) => {
+            elements.iter_mut().zip(old).for_each(|(of, old)| add_leftovers(of, old))
         }
         _ => {}
     }
@@ -335,6 +432,8 @@ mod tests {
         Strict { id: uuid::Uuid, debt: rust_decimal::Decimal }
         Longer { id: uuid::Uuid, debt: rust_decimal::Decimal, blocked: Option<u32>, visits: u8 }
         Counter { count: u64, #[serde(default)] visits: u8 }
+        Data { data: Option<serde_json::Value> }
+        Payload { payload: Option<serde_json::Value> }
     }
 
     #[test]
@@ -353,6 +452,8 @@ mod tests {
         let text = str::to_owned;
         let renamed = Change::Renamed { gone: text("blocked"), new: text("blocked_at") };
         assert_eq!(changes::<Vec<Customer>, Vec<Renamed>>(Reading::Plain), [renamed]);
+        let renamed = Change::Renamed { gone: text("data"), new: text("payload") };
+        assert_eq!(changes::<Data, Payload>(Reading::Plain), [renamed], "it has not grown");
         assert_eq!(changes::<Customer, Longer>(Reading::Plain), [Change::Required(text("visits"))]);
         assert_eq!(changes::<Customer, Strict>(Reading::Plain), [Change::Dropped(text("blocked"))]);
         assert_eq!(changes::<Customer, Shorter>(Reading::Whole), [Change::Dropped(text("blocked"))]);

@@ -27,6 +27,8 @@ pub struct Unknown {
     /// It stays, because the unknown fields cannot be converted without their types.
     form: Form,
     typed: Typed,
+    /// `known` then lacks the fields that the type has and the stored value has not.
+    is_outlined: bool,
 }
 
 /// The same part of [`Unknown::known`] and of [`Unknown::full`].
@@ -68,14 +70,14 @@ impl Unknown {
         with_unknown((&known, &full), &mut parts);
         let reads = |trial: &Tree| rewrite(&[form.mark(), &trial.encode()].concat(), form).is_ok();
         let typed = Typed::of(&Vec::from_iter(parts.into_iter().map(|(known, _)| known)), &known, reads);
-        Ok((full != known).then_some(Self { known, full, form, typed }))
+        Ok((full != known).then_some(Self { known, full, form, typed, is_outlined: false }))
     }
 
     /// Like [`of`](Self::of) without the type. It finds none in untyped parts.
     pub fn outlined(mut full: Tree, outline: &Outline, form: Form) -> Option<Self> {
         let mut typed = Typed::default();
         let known = outlined::separate(&mut full, outline.whole(), &mut typed);
-        (full != known).then_some(Self { known, full, form, typed })
+        (full != known).then_some(Self { known, full, form, typed, is_outlined: true })
     }
 
     /// The form that a changed value must keep.
@@ -99,8 +101,12 @@ impl Unknown {
             carry = Carry { moved, ..Carry::default() };
             full = carry.whole(self, &known, place);
         }
+        let is_added = |old: Shape| match self.is_outlined {
+            true => carry.added.iter().any(|added| old.iter().all(|name| added.contains(name))),
+            false => carry.added.contains(&old),
+        };
         let is_lost = |(known, full): &&Old<'_>| {
-            !carry.arrived.contains(&std::ptr::from_ref(*full)) && carry.added.contains(&shape(known))
+            !carry.arrived.contains(&std::ptr::from_ref(*full)) && is_added(shape(known))
         };
         let lost = carry.removed.iter().chain(&carry.doubtful).filter(is_lost);
         match lost.chain(&carry.replaced).find_map(|old| own_field(*old)) {
@@ -108,7 +114,7 @@ impl Unknown {
                 "another build has stored the field `{name}`, and this one cannot keep it through this change, \
                  which may move or replace its struct: use a build that has the field, or remove the struct first"
             )),
-            None => Ok(Self { known, full, form: self.form, typed: self.typed.clone() }),
+            None => Ok(Self { known, full, typed: self.typed.clone(), ..*self }),
         }
     }
 

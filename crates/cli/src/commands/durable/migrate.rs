@@ -58,7 +58,7 @@ impl Types {
             }
             Self::Accept { kind, id } => {
                 let text = printable(&format!(
-                    "the nodes that were refused for the change {id} of `{kind}` go on now"
+                    "accepted the change {id} of `{kind}`: a node whose refusal has that id goes on now"
                 ));
                 ask(session, control::AcceptChange { kind, id }).await?;
                 Ok(Answer::new(documents::Accepted { accepted: true }, text))
@@ -83,8 +83,8 @@ async fn kinds(session: &Session) -> Result<Answer> {
             each(&kind.indexes, index).join(", ").into(),
             counted.as_ref().map(by_version).unwrap_or_default().into(),
             match counted.as_ref().map(|counted| counted.is_current) {
-                Some(true) => "can go".into(),
-                Some(false) => Cell::styled("needed until `migrate`", NOTE),
+                Some(true) => "none".into(),
+                Some(false) => Cell::styled("may be stored", NOTE),
                 None => "".into(),
             },
         ]);

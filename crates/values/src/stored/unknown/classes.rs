@@ -65,7 +65,7 @@ impl Classes {
             return Ok(None);
         }
         let (known, full) = old;
-        let unknown = Unknown { known, full, form: Form::Readable, typed: reader.typed };
+        let unknown = Unknown { known, full, form: Form::Readable, typed: reader.typed, is_outlined: false };
         Ok(Some(json::write(&unknown.carry_into_tree(new.0, Place::Register)?.full)))
     }
 
