@@ -1,10 +1,18 @@
 //! Pairs of types that differ by one edit, in every place. A value arrives as it was sent, or the error is clear.
 //!
 //! Each pair is one simulation: the writer's build, a deploy of the reader's, and a rollback. `CLUSTERLUCK_SEED` draws other values.
+//! The last column has simulations of its own, in [`rolling`], where the seed also draws the nesting.
 
+mod homes;
 mod oracle;
 mod places;
 mod program;
+mod releases;
+mod rolling;
+#[expect(dead_code, reason = "the tests of `durable` use the rest")]
+#[path = "../../../../durable/tests/suite/rollout.rs"]
+mod rollout;
+mod scenarios;
 mod types;
 
 use std::collections::BTreeSet;
@@ -12,8 +20,10 @@ use std::sync::{Arc, Mutex};
 
 use sim::Random;
 
+use self::homes::Home;
 use self::oracle::{Likeness, judge};
 use self::places::{Place, Trip};
+use self::scenarios::{Operator, Scenario};
 use self::types::{CONTROLS, Case, EDITS, Type};
 use super::builds::{Site, shards};
 use super::one_seed::in_a_world;
@@ -29,6 +39,8 @@ const COLUMNS: &[(&str, &[Place])] = &[
     ("table", &[Place::Table]),
     ("key", KEYS),
 ];
+
+const DEPLOY: &str = "rolling deploy";
 
 const KEYS: &[Place] = &[Place::MapKey, Place::Lookup, Place::IndexKey];
 
@@ -46,7 +58,8 @@ fn between_equal_types_every_value_arrives() {
 #[test]
 fn after_an_edit_a_value_arrives_or_is_rejected_as_the_guide_says() {
     let mut faults = Vec::new();
-    let mut lines = vec![line("edit", |name, _| name.to_owned()), "|---".repeat(COLUMNS.len() + 1) + "|"];
+    let mut lines =
+        vec![line("edit", |name, _| name.to_owned(), DEPLOY), "|---".repeat(COLUMNS.len() + 2) + "|"];
     for &(first, second, forward, reverse) in EDITS {
         for (written, read, edit) in [(first, second, forward), (second, first, reverse)] {
             let trips = simulate(written, read);
@@ -55,12 +68,46 @@ fn after_an_edit_a_value_arrives_or_is_rejected_as_the_guide_says() {
                     faults.push(format!("{written:?} to {read:?}: {fault}: {trip:?}"));
                 }
             }
-            let line = line(edit, |_, places| cell(&trips, places));
+            let deploy = rolling::cell(&Scenario::of_pair(edit, written, read), &mut faults);
+            let line = line(edit, |_, places| cell(&trips, places), &deploy);
             if !lines.contains(&line) {
                 lines.push(line);
             }
         }
     }
+    assert_in_guide(&lines, &faults);
+}
+
+#[tier::slow]
+#[test]
+fn a_deploy_keeps_every_stored_value_readable_or_is_stopped_as_the_guide_says() {
+    let mut faults = Vec::new();
+    let mut lines = vec![format!("| edit | {DEPLOY} |"), "|---|---|".to_owned()];
+    for scenario in scenarios::further() {
+        lines.push(format!("| {} | {} |", scenario.edit, rolling::cell(&scenario, &mut faults)));
+    }
+    lines.dedup();
+    assert_in_guide(&lines, &faults);
+}
+
+#[tier::slow]
+#[test]
+fn data_that_an_accepted_deploy_hides_is_found() {
+    let further = |edit| scenarios::further().into_iter().find(|scenario| scenario.edit == edit).unwrap();
+    for (scenario, home, fault) in [
+        (Scenario::of_pair("rename", Type::WithTip, Type::WithGift), Home::MapRow, "release 1 has read"),
+        (Scenario::of_pair("narrow", Type::U32, Type::U8), Home::State, "a call has failed"),
+        (further("rename it"), Home::Collection, "release 1 has read"),
+        (further("rename one"), Home::Register, "it is lost"),
+        (further("rename an `Option` in a flattened struct"), Home::State, "release 1 has read"),
+    ] {
+        let mut faults = Vec::new();
+        rolling::cell(&scenario.only_in(&[home]).by(Operator::AcceptsEverything), &mut faults);
+        assert!(faults.iter().any(|found| found.contains(fault)), "`{fault}` is not in {faults:?}");
+    }
+}
+
+fn assert_in_guide(lines: &[String], faults: &[String]) {
     let table = lines.join("\n");
     assert!(faults.is_empty(), "{}\n\n{table}", faults.join("\n"));
     let guide =
@@ -75,7 +122,7 @@ fn simulate(written: Type, read: Type) -> Vec<Trip> {
         let shared = Arc::clone(&shared);
         async move {
             let mut random = Random::new(world.seed() << 16 | (written as u64) << 8 | read as u64);
-            Case::begin(written, read, written.samples(&mut random));
+            Case::begin([written, read, read], written.samples(&mut random));
             let mut places: Vec<_> = COLUMNS.iter().flat_map(|(_, places)| *places).copied().collect();
             places.retain(|place| !KEYS.contains(place) || written.can_be_key());
             let site = Site::start(&world, 1, (program::writer::build(), shards(1)), None).await?;
@@ -87,9 +134,9 @@ fn simulate(written: Type, read: Type) -> Vec<Trip> {
     std::mem::take(&mut trips.lock().unwrap())
 }
 
-fn line(edit: &str, cell: impl Fn(&str, &[Place]) -> String) -> String {
+fn line(edit: &str, cell: impl Fn(&str, &[Place]) -> String, deploy: &str) -> String {
     let cells: Vec<_> = COLUMNS.iter().map(|(name, places)| cell(name, places)).collect();
-    format!("| {edit} | {} |", cells.join(" | "))
+    format!("| {edit} | {} | {deploy} |", cells.join(" | "))
 }
 
 fn cell(trips: &[Trip], places: &[Place]) -> String {

@@ -20,7 +20,7 @@ pub(super) enum Likeness {
 pub(super) fn judge(trip: &Trip) -> Result<Option<Likeness>, &'static str> {
     let likeness = match &trip.read {
         Ok(read) => Some(compare(&trip.sent, read)),
-        Err(error) if CLEAR_ERRORS.iter().any(|words| error.contains(words)) => None,
+        Err(error) if blames_a_type(error) => None,
         Err(_) => return Err("the error does not blame a type"),
     };
     let is_kept = |stored: &Result<Value, String>| match likeness {
@@ -33,6 +33,10 @@ pub(super) fn judge(trip: &Trip) -> Result<Option<Likeness>, &'static str> {
         _ if !trip.rolled_back.iter().all(is_kept) => Err("the stored value has changed"),
         _ => Ok(likeness),
     }
+}
+
+pub(super) fn blames_a_type(error: &str) -> bool {
+    CLEAR_ERRORS.iter().any(|words| error.contains(words))
 }
 
 pub(super) fn compare(sent: &Value, read: &Value) -> Likeness {

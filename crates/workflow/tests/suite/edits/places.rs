@@ -73,7 +73,7 @@ pub(super) async fn send(site: &Site, places: &[Place]) -> Vec<Trip> {
     let nodes = site.with(async |_| Arc::new(Nodes::connect().await.unwrap())).await;
     let write = move |store, place, at| before_deploy(store, Arc::clone(&nodes), place, at).boxed();
     let before = each(site, &all, Box::new(write)).await;
-    site.switch_to(reader::build()).await;
+    site.force(reader::build()).await;
     let after = each(site, &all, Box::new(|store, place, at| after_deploy(store, place, at).boxed())).await;
     site.switch_to(writer::build()).await;
     let last = each(site, &all, Box::new(|store, place, at| after_rollback(store, place, at).boxed())).await;

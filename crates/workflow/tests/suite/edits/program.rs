@@ -16,11 +16,11 @@ use super::types::{Carrier, Case};
 use crate::builds::Build;
 
 macro_rules! program {
-    ($name:ident, $is_reader:literal, $kinds:expr) => {
+    ($name:ident, $build:literal, $kinds:expr) => {
         pub(super) mod $name {
             use super::*;
 
-            pub(in crate::edits) type Item = Carrier<$is_reader>;
+            pub(in crate::edits) type Item = Carrier<$build>;
 
             #[derive(Default, Serialize, Deserialize, Wire)]
             pub(in crate::edits) struct Desk {
@@ -39,7 +39,7 @@ macro_rules! program {
 
                 #[cast]
                 pub(in crate::edits) async fn post(&mut self, key: String, item: Item) {
-                    if $is_reader {
+                    if $build == READER {
                         see(&key, &item);
                     }
                 }
@@ -113,8 +113,7 @@ macro_rules! program {
 
             pub(in crate::edits) fn build() -> Build {
                 Arc::new(|app| {
-                    let entry =
-                        |desk: &Desk| desk.indexed.map(|at| AsStored((at, Carrier::<false>::sample(at))));
+                    let entry = |desk: &Desk| desk.indexed.map(|at| AsStored((at, Carrier::<0>::sample(at))));
                     for kind in $kinds {
                         app.serve(kind, Kind::default().index("items", entry))?;
                     }
@@ -139,8 +138,10 @@ macro_rules! program {
 }
 
 // Messages to the kind `later` stay stored until the deploy.
-program!(writer, false, ["desks"]);
-program!(reader, true, ["desks", "later"]);
+program!(writer, 0, ["desks"]);
+program!(reader, 1, ["desks", "later"]);
+
+const READER: usize = 1;
 
 /// The writer's build has stopped by then.
 pub(super) const REMINDER_DELAY: Duration = Duration::from_secs(3);

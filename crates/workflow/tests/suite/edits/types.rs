@@ -45,10 +45,18 @@ derived! {
     struct WithFee { from: u32, to: u32, fee: u32 }
     struct WithTip { from: u32, tip: Option<u32>, to: u32 }
     struct WithGift { from: u32, gift: Option<u32>, to: u32 }
+    struct AliasedGift { from: u32, #[serde(alias = "tip")] gift: Option<u32>, to: u32 }
+    struct WithDefault { from: u32, to: u32, #[serde(default)] fee: u32 }
+    #[serde(deny_unknown_fields)]
+    struct ClosedMove { from: u32, to: u32 }
+    #[serde(deny_unknown_fields)]
+    struct ClosedWithTip { from: u32, tip: Option<u32>, to: u32 }
+    struct Flat<T> { #[serde(flatten)] inner: T }
 
     enum State { Due, Paid }
     enum Swapped { Paid, Due }
     enum Settled { Due, Settled }
+    enum AliasedSettled { Due, #[serde(alias = "Paid")] Settled }
     enum Inserted { Due, Void, Paid }
     enum Appended { Due, Paid, Void }
 
@@ -117,6 +125,19 @@ types! { |draw|
     TaggedWithTip(Tagged<WithTip>) = Tagged::Move(Type::WithTip.sample(draw));
     Moves(Vec<Move>) = draw.list(Type::Move);
     ReorderedMoves(Vec<Reordered>) = draw.list(Type::Move);
+    MaybeU32(Option<u32>) = draw.option(|draw| draw.cents().into());
+    Text(String) = draw.cents().to_string();
+    AliasedGift(AliasedGift) = draw.with_option("gift");
+    AliasedSettled(AliasedSettled) = draw.variant(&["Due", "Settled"]);
+    WithDefault(WithDefault) = Type::WithFee.sample(draw);
+    ClosedMove(ClosedMove) = Type::Move.sample(draw);
+    ClosedWithTip(ClosedWithTip) = Type::WithTip.sample(draw);
+    TaggedWithGift(Tagged<WithGift>) = Tagged::Move(Type::WithGift.sample(draw));
+    TaggedWithFee(Tagged<WithFee>) = Tagged::Move(Type::WithFee.sample(draw));
+    FlatMove(Flat<Move>) = Type::Move.sample(draw);
+    FlatWithTip(Flat<WithTip>) = Type::WithTip.sample(draw);
+    FlatWithGift(Flat<WithGift>) = Type::WithGift.sample(draw);
+    FlatWithFee(Flat<WithFee>) = Type::WithFee.sample(draw);
 }
 
 impl Type {
@@ -181,19 +202,19 @@ impl Draw<'_> {
     }
 }
 
-/// A value of the writer's or the reader's type. So the servers are compiled twice, and not for each type.
+/// A value of one build's type. So the servers are compiled for each build, and not for each type. The writer is build 0.
 #[derive(Clone, Serialize)]
 #[serde(transparent)]
-pub(super) struct Carrier<const IS_READER: bool>(Real);
+pub(super) struct Carrier<const BUILD: usize>(Real);
 
-impl<const IS_READER: bool> Carrier<IS_READER> {
+impl<const BUILD: usize> Carrier<BUILD> {
     pub(super) fn of(json: &Value) -> Option<Self> {
         Self::deserialize(json).ok()
     }
 
     /// A sample of the case, by its number.
     pub(super) fn sample(at: usize) -> Self {
-        assert!(!IS_READER, "the reader's build has repeated the work of the writer's");
+        assert!(BUILD == 0, "the reader's build has repeated the work of the writer's");
         Self::of(&Case::current().samples[at]).unwrap()
     }
 
@@ -202,20 +223,20 @@ impl<const IS_READER: bool> Carrier<IS_READER> {
     }
 }
 
-impl<'de, const IS_READER: bool> Deserialize<'de> for Carrier<IS_READER> {
+impl<'de, const BUILD: usize> Deserialize<'de> for Carrier<BUILD> {
     fn deserialize<D: Deserializer<'de>>(reader: D) -> Result<Self, D::Error> {
-        Case::chosen(IS_READER).read(reader).map(Self)
+        Case::chosen(BUILD).read(reader).map(Self)
     }
 }
 
-impl<const IS_READER: bool> Wire for Carrier<IS_READER> {
+impl<const BUILD: usize> Wire for Carrier<BUILD> {
     const TAG: &'static str = "value";
 }
 
 /// The types and values of one simulation.
 pub(super) struct Case {
-    written: Type,
-    read: Type,
+    /// Of each build.
+    types: [Type; 3],
     pub(super) samples: Vec<Value>,
     /// What handlers have seen, by key. It bypasses the codecs.
     pub(super) seen: RefCell<BTreeMap<String, Value>>,
@@ -228,8 +249,8 @@ thread_local! {
 }
 
 impl Case {
-    pub(super) fn begin(written: Type, read: Type, samples: Vec<Value>) {
-        let case = Rc::new(Self { written, read, samples, seen: RefCell::default() });
+    pub(super) fn begin(types: [Type; 3], samples: Vec<Value>) {
+        let case = Rc::new(Self { types, samples, seen: RefCell::default() });
         assert!(CASE.with(|current| current.set(case).is_ok()), "each case needs a new thread");
     }
 
@@ -237,8 +258,7 @@ impl Case {
         CASE.with(|current| Rc::clone(current.get().unwrap()))
     }
 
-    fn chosen(is_reader: bool) -> Type {
-        let case = Self::current();
-        if is_reader { case.read } else { case.written }
+    pub(super) fn chosen(build: usize) -> Type {
+        Self::current().types[build]
     }
 }
