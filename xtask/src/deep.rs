@@ -43,6 +43,8 @@ enum Kind {
     Upkeep,
     /// Feeds of changes: mirrors that must end equal to the store, also after a restore
     Changes,
+    /// A migration beside writes, transactions, splits and feeds, and the build without the old type after it
+    Migration,
     /// Continuous backup to a failing archive, and the stores that are restored from it
     Archive,
     /// Queues, resumes, rewinds and deletions of runs under faults
@@ -124,6 +126,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Kind::Operations => world::run(root, "operations", limit, seed, seeds)?,
         Kind::Upkeep => world::run(root, "upkeep", limit, seed, seeds)?,
         Kind::Changes => world::run(root, "changes", limit, seed, seeds)?,
+        Kind::Migration => world::run(root, "migration", limit, seed, seeds)?,
         Kind::Archive => world::run(root, "archive", limit, seed, seeds)?,
         Kind::Collections => world::run(root, "collections", limit, seed, seeds)?,
         Kind::Transactions => world::run(root, "transactions", limit, seed, seeds)?,

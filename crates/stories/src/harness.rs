@@ -11,10 +11,11 @@ use clusterluck::{Builder, Client, client};
 
 use crate::health::{check_due_items, check_healing, check_rebuilds, unhealthy};
 use crate::{
-    archive, bank, changes, collections, fleet, operations, transactions, upkeep, workers, workflows,
+    archive, bank, changes, collections, fleet, migration, operations, transactions, upkeep, workers,
+    workflows,
 };
 
-pub const STORIES: [Story; 12] = [
+pub const STORIES: [Story; 13] = [
     archive::STORY,
     bank::STORY,
     bank::FACTOR,
@@ -22,6 +23,7 @@ pub const STORIES: [Story; 12] = [
     changes::STORY,
     collections::STORY,
     fleet::STORY,
+    migration::STORY,
     operations::STORY,
     transactions::STORY,
     upkeep::STORY,
@@ -107,12 +109,17 @@ impl Stage {
             world.start(1, |builder: client::Builder| async { Ok(builder.connect().await?) }).await?;
         // A founder that loses its disk before it has a second replica takes the store with it, though no write.
         nodes.on("n1", |store| async move { store.ready(30 * SECOND).await }).await??;
+        let stage = Self { nodes, clients };
         if has_splits(world) {
-            world.must_reach("a shard splits");
-            let world = world.clone();
-            nodes.each(move |store| split_shards(world.clone(), store));
+            stage.split_shards(world);
         }
-        Ok(Self { nodes, clients })
+        Ok(stage)
+    }
+
+    pub(crate) fn split_shards(&self, world: &World) {
+        world.must_reach("a shard splits");
+        let world = world.clone();
+        self.nodes.each(move |store| split_shards(world.clone(), store));
     }
 
     /// Runs a load on each node and on the client, with a clone of `shared`.
@@ -148,7 +155,7 @@ impl Stage {
 }
 
 /// Every other million of seeds has splits.
-fn has_splits(world: &World) -> bool {
+pub(crate) fn has_splits(world: &World) -> bool {
     world.seed() / SPLITTING_SEED % 2 == 1
 }
 

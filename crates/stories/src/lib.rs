@@ -17,6 +17,7 @@ pub mod harness;
 pub mod health;
 mod holds;
 pub mod layers;
+pub mod migration;
 pub mod operations;
 pub mod transactions;
 pub mod upkeep;

@@ -14,7 +14,7 @@ use stories::layers::Story;
 
 const USAGE: &str = "\
 --story NAME      everything, table, sessions, voters, durable, factor, upgrade, collections, transactions, upkeep,
-                  workflows, operations, workers, fleet, changes or archive (everything)
+                  workflows, operations, workers, fleet, changes, migration or archive (everything)
 --seed N          the first seed (1)
 --seeds N         how many to run; a single one is shrunk and reported in full (100)
                   50 or more with all faults must reach each rare branch of the story

@@ -22,6 +22,7 @@ use clusterluck::sim::{self, SECOND, World};
 use self::cold_copy::ColdCopy;
 use self::load::Load;
 use self::service::Build;
+pub(crate) use self::service::to_batch;
 use crate::harness::{COMPARED, Plan, Stage, Story, open};
 
 pub const STORY: Story = Story {

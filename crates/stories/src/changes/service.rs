@@ -140,7 +140,7 @@ fn feed<T: 'static>(load: &Load, build: Build, changes: Changes<T>, convert: fn(
     feed
 }
 
-pub(super) fn to_batch<T>(batch: ChangeBatch<T>, convert: fn(T) -> Change) -> Batch {
+pub(crate) fn to_batch<T>(batch: ChangeBatch<T>, convert: fn(T) -> Change) -> Batch {
     let changes = batch.changes.into_iter().map(|change| {
         (change.key, change.version, change.value.map_or(Change::DroppedBefore(u64::MAX), convert))
     });

@@ -9,6 +9,7 @@ mod changes;
 mod collections;
 mod fleet;
 mod layers;
+mod migration;
 #[path = "../../../durable/tests/suite/one_seed.rs"]
 mod one_seed;
 mod operations;

@@ -2,7 +2,9 @@
 
 use clusterluck::sim::{Fault, Faults, SECOND, Summary};
 use stories::harness::{SPLITTING_SEED, Stage, Story, app, open};
-use stories::{archive, bank, changes, collections, operations, transactions, upkeep, workers, workflows};
+use stories::{
+    archive, bank, changes, collections, migration, operations, transactions, upkeep, workers, workflows,
+};
 
 /// A failure is not minimised, which would take minutes. The program `world` does that.
 #[track_caller]
@@ -77,6 +79,12 @@ fn collections_indexes_and_streams_keep_every_promise() {
 #[test]
 fn mirrors_of_feeds_end_equal_to_the_store_and_to_a_restored_one() {
     assert_eq!(under_every_fault(changes::STORY, SPLITTING_SEED).unreached(), [""; 0]);
+}
+
+#[tier::slow]
+#[test]
+fn a_migration_loses_no_write_and_converts_each_key_once() {
+    assert_eq!(under_every_fault(migration::STORY, SEED).unreached(), [""; 0]);
 }
 
 #[test]
