@@ -9,6 +9,7 @@ mod calls;
 mod commands;
 mod data_files;
 mod demo;
+mod deploys;
 mod disk;
 mod doctor;
 mod durable;
