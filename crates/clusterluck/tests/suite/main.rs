@@ -3,6 +3,8 @@
 
 #[cfg(all(feature = "service", feature = "sim", feature = "workflow"))]
 mod app;
+#[cfg(all(feature = "durable", feature = "sim"))]
+mod app_deploys;
 mod away;
 mod by_key;
 mod calling;

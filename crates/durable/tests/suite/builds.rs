@@ -117,11 +117,28 @@ impl Site {
         self.restart().await;
     }
 
+    /// Like `switch_to`, for a test of what happens to values that do not fit: an operator accepts all that is refused.
+    pub(super) async fn force(&self, build: Build) {
+        self.prepare(build, |same| same);
+        self.kill_and_start().await;
+        self.with(async |store| {
+            let Err(refusal) = store.ready(30 * SECOND).await else { return };
+            super::rollout::accept(&store, &refusal.to_string()).await.unwrap();
+            tokio::time::sleep(2 * SECOND).await;
+            store.ready(30 * SECOND).await.unwrap();
+        })
+        .await;
+    }
+
     pub(super) async fn restart(&self) {
+        self.kill_and_start().await;
+        self.with(async |store| store.ready(30 * SECOND).await).await.unwrap();
+    }
+
+    async fn kill_and_start(&self) {
         self.world.members().iter().for_each(|node| self.world.kill(node));
         self.world.members().iter().for_each(|node| self.world.restart(node));
         self.world.run_for(2 * SECOND).await;
-        self.with(async |store| store.ready(30 * SECOND).await).await.unwrap();
     }
 
     pub(super) async fn backup(&self) -> (Vec<u8>, Contents) {

@@ -147,9 +147,9 @@ fn filled() -> Build {
 fn swapped_fields_are_read_by_their_names_and_a_value_that_does_not_fit_is_reported_and_stays() {
     on_build(1, program::<first::Account>(), |site| async move {
         call(&site, "add", "501").await?;
-        site.switch_to(program::<swapped::Account>()).await;
+        site.force(program::<swapped::Account>()).await;
         assert_eq!(call(&site, "add", "1").await?, r#""502""#);
-        site.switch_to(program::<narrow::Account>()).await;
+        site.force(program::<narrow::Account>()).await;
         assert_eq!(
             call(&site, "add", "1").await,
             Err(Error::UnreadableState { tag: "account".into(), version: 1 })
@@ -205,7 +205,7 @@ fn an_upgrade_refuses_a_state_with_a_field_that_its_old_type_lacks() {
     on_build(1, filled(), |site| async move {
         call(&site, "add", "1").await?;
         for build in [upgraded::<first::Account>(), upgraded::<Flattened>()] {
-            site.switch_to(build).await;
+            site.force(build).await;
             let unreadable = Error::UnreadableState { tag: "account".into(), version: 1 };
             assert_eq!(call(&site, "add", "1").await, Err(unreadable));
             let problems = site.problems().await;
@@ -247,7 +247,7 @@ fn a_state_without_field_names_gets_them_at_its_next_change() {
         assert!(size().await < 10);
         call(&site, "add", "1").await?;
         assert!(size().await > 20);
-        site.switch_to(program::<swapped::Account>()).await;
+        site.force(program::<swapped::Account>()).await;
         assert_eq!(call(&site, "add", "1").await?, r#""503""#);
         Ok(())
     });

@@ -244,9 +244,9 @@ fn a_state_and_a_reminder_that_are_too_large_for_names_keep_their_values() {
     on_build(1, unsigned::build(ACCOUNTS), async |site| {
         let booked = async || site.with(async |store| signed::key(&store, "ada").booked().await).await;
         site.with(async |store| unsigned::key(&store, "ada").fill().await).await?;
-        site.switch_to(text::build(ACCOUNTS)).await;
+        site.force(text::build(ACCOUNTS)).await;
         assert!(matches!(booked().await, Err(Error::UnreadableState { .. })));
-        site.switch_to(signed::build(ACCOUNTS)).await;
+        site.force(signed::build(ACCOUNTS)).await;
         site.world.run_for(20 * SECOND).await;
         assert_eq!(booked().await?, ["90", "90"]);
         Ok(())

@@ -47,6 +47,9 @@ mod resume_rows;
 mod resume_versions;
 mod resumes;
 mod reused_keys;
+#[expect(dead_code, reason = "the tests of `durable` use the rest")]
+#[path = "../../../durable/tests/suite/rollout.rs"]
+mod rollout;
 mod runs;
 mod schedules;
 mod scopes;

@@ -9,9 +9,6 @@ mod places;
 mod program;
 mod releases;
 mod rolling;
-#[expect(dead_code, reason = "the tests of `durable` use the rest")]
-#[path = "../../../../durable/tests/suite/rollout.rs"]
-mod rollout;
 mod scenarios;
 mod types;
 

@@ -17,7 +17,7 @@ use workflow::{Failure, Workflow, Workflows};
 
 use self::first::HolderMethods as _;
 use super::homes::{Home, Shelf, Slot, layout};
-use super::rollout::Declare;
+use crate::rollout::Declare;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Release {

@@ -14,10 +14,10 @@ use sim::{Random, SECOND, World};
 use super::homes::{Home, LAYOUT, Layout, Nesting, layout};
 use super::oracle::{Likeness, blames_a_type, compare};
 use super::releases::{Access, BYSTANDERS, LEDGER, in_server, position_of};
-use super::rollout::{Fleet, accept};
 use super::scenarios::{Operator, Promise, Scenario};
 use super::types::Case;
 use crate::one_seed::in_a_world;
+use crate::rollout::{Fleet, accept};
 
 /// Deploys the edit in each of its homes. Returns its cell of the table, and adds the broken promises to `faults`.
 pub(super) fn cell(scenario: &Scenario, faults: &mut Vec<String>) -> String {
