@@ -30,9 +30,12 @@ jobs:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
         if: env.FULL
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - name: Install Rust
         # A fixed version, because each release of clippy has new lints.
-        run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+        run: rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
       - name: Let the tests create network namespaces
         run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
       - name: Update all dependencies
@@ -59,7 +62,7 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - name: Install Rust
-        run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+        run: rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
       - name: Build the Rust programs that the tests call
         run: cargo build --locked --workspace --bin clusterluck --example beside-python
       - run: python -m pip install ./python 'pytest==9.*' 'pydantic==2.*'

@@ -1,6 +1,6 @@
 # The command line in a container. From the repository's root:
 #   docker build -f docs/deploy/Dockerfile --build-arg CLUSTERLUCK_BUILD_COMMIT=$(git rev-parse HEAD) -t clusterluck .
-FROM rust:1.90-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 # The build context has no git history. Nodes report this commit with their version.

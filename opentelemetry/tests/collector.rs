@@ -85,7 +85,8 @@ fn paths(spans: &[Span]) -> Vec<String> {
 #[test]
 fn a_request_over_three_nodes_is_one_trace_and_nothing_else_is_sent() {
     let (endpoint, spans) = collector();
-    let examples = std::env::current_exe().unwrap().parent().unwrap().with_file_name("examples");
+    // A test is in `build/PACKAGE/HASH/out` of its profile's folder.
+    let examples = std::env::current_exe().unwrap().ancestors().nth(5).unwrap().join("examples");
     let mut example = Command::new(examples.join("three-nodes"));
     let output = example.env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint).output().unwrap();
     assert!(output.status.success(), "{output:?}");

@@ -297,7 +297,7 @@ async fn listed<K: DeserializeOwned>(
 }
 
 fn summary(run: &Summary) -> serde_json::Value {
-    let (result, error) = run.outcome.as_ref().map(outcome).unwrap_or_default();
+    let (result, error) = run.outcome.as_ref().map_or_default(outcome);
     json!({
         "status": run.status,
         "label": run.label,

@@ -110,8 +110,7 @@ def test_the_guides_typescript_compiles_and_runs(api: str, tmp_path: Path) -> No
     # This service's method has one more argument than the guide's.
     assert "'second' is missing" in errors(program)
     assert errors(program.replace("{ text:", "{ second: 3, text:")) == ""
-    # node.js 18 has no global `crypto` in a file.
-    run = ["node", "--input-type=module", "--eval", (tmp_path / "main.js").read_text()]
+    run = ["node", "main.js"]
     assert subprocess.check_output(run, cwd=tmp_path, text=True) == "0\n"
 
 

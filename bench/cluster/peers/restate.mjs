@@ -2,13 +2,6 @@
 import http2 from 'node:http2';
 import * as restate from '@restatedev/restate-sdk';
 
-// Node.js 20 lacks it.
-Promise.withResolvers ??= () => {
-  const parts = {};
-  parts.promise = new Promise((resolve, reject) => Object.assign(parts, { resolve, reject }));
-  return parts;
-};
-
 const add = async (context) => {
   const total = ((await context.get('state'))?.total ?? 0) + 1;
   context.set('state', { total, filler: 'x'.repeat(76) });

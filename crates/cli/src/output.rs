@@ -148,7 +148,7 @@ impl Progress {
 pub(crate) fn print_failure(error: &Error, format: Format) -> Result<()> {
     let advice = error.downcast_ref::<Failure>().and_then(advice);
     let line = brief(&error_chain(error));
-    let advised = advice.map(|advice| format!(": {advice}")).unwrap_or_default();
+    let advised = advice.map_or_default(|advice| format!(": {advice}"));
     let pretty = format!("{BAD}error:{BAD:#} {}{advised}", line.trim_end_matches('.'));
     if format == Format::Text {
         note(&pretty);

@@ -246,7 +246,7 @@ async fn ask_once(
     request: &Request,
     timeout: Duration,
 ) -> Result<Vec<u8>, ClientError> {
-    let body: Bytes = postcard::to_allocvec(request).map_err(|_| unreadable(node, name))?.into();
+    let body: Bytes = postcard::to_vec(request).map_err(|_| unreadable(node, name))?.into();
     let reply = kernel.call(node, &ServerName::control(), body, timeout).await;
     let reply = reply.map_err(|source| ClientError::Call { node: node.clone(), source })?;
     let response: Response = postcard::from_bytes(&reply).map_err(|_| unreadable(node, name))?;
@@ -254,7 +254,7 @@ async fn ask_once(
 }
 
 fn request<C: Command>(node: &NodeId, command: &C) -> Result<Request, ClientError> {
-    let arguments = postcard::to_allocvec(command).map_err(|_| unreadable(node, C::NAME))?;
+    let arguments = postcard::to_vec(command).map_err(|_| unreadable(node, C::NAME))?;
     Ok(Request { version: VERSION, command: C::NAME.to_owned(), arguments })
 }
 

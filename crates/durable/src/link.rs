@@ -88,7 +88,7 @@ impl Link {
 
     /// The kinds that this node runs.
     pub(crate) fn kinds(&self) -> Vec<String> {
-        self.leader.upgrade().map(|leader| leader.node.declared_kinds()).unwrap_or_default()
+        self.leader.upgrade().map_or_default(|leader| leader.node.declared_kinds())
     }
 
     /// The type that this node has declared for some registers.

@@ -48,8 +48,7 @@ pub(crate) async fn answer(
         leader.spawn(Pass { leader: Arc::clone(&leader), kind, id: id.clone() }.run(schema.clone()));
     }
     let (changed, until) = (leader.state().migrations.changed(), Instant::now() + POLL);
-    let progress =
-        |state: &mut State| state.migrations.get(&id).map(|pass| pass.progress.clone()).unwrap_or_default();
+    let progress = |state: &mut State| state.migrations.get(&id).map_or_default(|pass| pass.progress.clone());
     loop {
         let notified = changed.notified();
         if progress(&mut leader.state()).is_done || tokio::time::timeout_at(until, notified).await.is_err() {

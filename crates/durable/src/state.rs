@@ -79,7 +79,7 @@ impl<S: Wire> State for S {
     }
 
     fn compact_bytes(&self) -> Option<usize> {
-        postcard::serialize_with_flavor(self, postcard::ser_flavors::Size::default()).ok()
+        postcard::serialized_size(self).ok()
     }
 
     fn check_variants(&self, cbor: &[u8]) -> Result<(), Error> {

@@ -26,7 +26,7 @@ impl Callers {
     /// The running handler's server, and the servers that wait for it. Empty outside a handler.
     #[must_use]
     pub fn current() -> Self {
-        Self(crate::scope::inherited().waiting.map(|waiting| waiting.to_vec()).unwrap_or_default())
+        Self(crate::scope::inherited().waiting.map_or_default(|waiting| waiting.to_vec()))
     }
 
     /// Whether no server waits.

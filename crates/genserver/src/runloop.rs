@@ -135,7 +135,7 @@ impl<S: GenServer> Life<S> {
         let Hands { core, letter } = hands;
         if exit != Exit::Killed {
             // A letter is left where its handler ended the server, by its outcome or by a panic.
-            self.ended_by = letter.as_ref().map(|letter| letter.trace()).unwrap_or_default();
+            self.ended_by = letter.as_ref().map_or_default(|letter| letter.trace());
         }
         match core {
             Some(core) if exit != Exit::Killed => {

@@ -279,7 +279,7 @@ impl Traced {
 
     /// The trace of what follows from it.
     pub(crate) fn context(&self) -> Trace {
-        self.0.as_ref().map(|_| self.run(capture)).unwrap_or_default()
+        self.0.as_ref().map_or_default(|_| self.run(capture))
     }
 }
 

@@ -190,8 +190,9 @@ impl World {
     pub(super) fn count_losses(&mut self) {
         let is_in = |affiliation: &Affiliation| affiliation.ring().is_some();
         let known = self.nodes.iter().filter_map(|node| match &node.machine {
-            Some(machine) => Some(Knowledge::of(machine.context(), machine.retired()))
-                .filter(|_| is_in(machine.affiliation())),
+            Some(machine) => {
+                is_in(machine.affiliation()).then(|| Knowledge::of(machine.context(), machine.retired()))
+            }
             None => {
                 let image = node.disk.as_ref().filter(|image| is_in(image.affiliation()))?;
                 Some(Knowledge::of(image.context(), image.retired()))

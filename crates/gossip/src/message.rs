@@ -226,9 +226,9 @@ impl Frame {
     /// Encodes the frame in a version that the receiver supports. All current versions have the same encoding.
     pub(crate) fn encode_as(version: u8, header: &Header, message: &Message, trailer: &Trailer) -> Bytes {
         let start = [MAGIC[0], MAGIC[1], MAGIC[2], MAGIC[3], version].to_vec();
-        let mut bytes = postcard::to_extend(&(header, message), start);
+        let mut bytes = postcard::serialize_with_flavor(&(header, message), start);
         if !trailer.down.is_empty() {
-            bytes = bytes.and_then(|bytes| postcard::to_extend(trailer, bytes));
+            bytes = bytes.and_then(|bytes| postcard::serialize_with_flavor(trailer, bytes));
         }
         bytes.expect("the types of a frame always serialise, and a vector takes every byte").into()
     }

@@ -75,7 +75,7 @@ pub(crate) fn frame(message: &[u8]) -> Bytes {
 pub(crate) const FRAME_HEADER_BYTES: usize = 4;
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_allocvec(value).expect("plain data, and a growing buffer").into()
+    postcard::to_vec(value).expect("plain data, and a growing buffer").into()
 }
 
 /// The version of these messages in `wire.lock`.

@@ -156,10 +156,10 @@ mod tests {
     #[test]
     fn a_key_from_elsewhere_is_checked() {
         let key = Key::new("carts", "user:42").unwrap();
-        let bytes = postcard::to_allocvec(&key).unwrap();
+        let bytes = postcard::to_vec(&key).unwrap();
         assert_eq!(postcard::from_bytes::<Key>(&bytes), Ok(key));
         for text in ["", "carts", "carts/", "/user:42"] {
-            let bytes = postcard::to_allocvec(text).unwrap();
+            let bytes = postcard::to_vec(text).unwrap();
             assert!(postcard::from_bytes::<Key>(&bytes).is_err(), "{text:?} was taken");
         }
     }

@@ -143,7 +143,7 @@ impl Wire for Saved {
 
 impl Saved {
     pub(crate) fn write(&self, signature: &Signature) -> State {
-        let saved = postcard::to_allocvec(self).expect("plain data, and a growing buffer");
+        let saved = postcard::to_vec(self).expect("plain data, and a growing buffer");
         [&saved, signature.as_bytes()].concat().into()
     }
 

@@ -131,8 +131,7 @@ impl TableLayer {
         let state = if settings.is_some() { ReplicaState::Unknown } else { ReplicaState::Closed };
         let mut dataset = Dataset::new(subject(name), Replication::Ring { replicas }, state);
         dataset.settings = settings
-            .map(|Settings { tag, copies, .. }| format!("type `{tag}`, {copies} replicas"))
-            .unwrap_or_default();
+            .map_or_default(|Settings { tag, copies, .. }| format!("type `{tag}`, {copies} replicas"));
         let Health::Open { status, layout, refused } = health else { return dataset };
         let view = self.base.gossip.view();
         let is_current = layout == view.fingerprint().as_bytes();

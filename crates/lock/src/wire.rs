@@ -117,7 +117,7 @@ pub(crate) enum Obstacle {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_allocvec(value).expect("plain data, and a growing buffer").into()
+    postcard::to_vec(value).expect("plain data, and a growing buffer").into()
 }
 
 /// A name has 255 bytes at most.

@@ -380,10 +380,10 @@ mod tests {
     #[test]
     fn addresses_from_elsewhere_are_checked() {
         let address = Address::new("node-1.example", 7_022).unwrap();
-        let bytes = postcard::to_allocvec(&address).unwrap();
+        let bytes = postcard::to_vec(&address).unwrap();
         assert_eq!(postcard::from_bytes::<Address>(&bytes), Ok(address));
         for host in ["", "a b", "a\n", "\u{1b}[31mred", &"a".repeat(256)] {
-            let bytes = postcard::to_allocvec(&(host, 7_022_u16)).unwrap();
+            let bytes = postcard::to_vec(&(host, 7_022_u16)).unwrap();
             assert!(postcard::from_bytes::<Address>(&bytes).is_err(), "{host:?} was taken");
         }
     }

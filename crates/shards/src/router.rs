@@ -317,7 +317,7 @@ impl Router {
                 self.learn_note(store, &note);
                 notes = rest;
             }
-            Ok::<_, postcard::Error>(reply)
+            Ok::<_, postcard::DeserializerError<_, _>>(reply)
         };
         match reply.map(decode) {
             Ok(Ok(Reply::Done(reply))) => Attempt::Final(Ok(reply)),

@@ -64,7 +64,7 @@ impl Scrubber {
 
     /// Reads only the pages that have a hash, because a bad sector between them does no harm.
     fn read_known(&self, first: usize, hashes: &[Hash], buffer: &mut [u8]) -> io::Result<usize> {
-        for ((page, hash), bytes) in (first..).zip(hashes).zip(buffer.chunks_exact_mut(PAGE_BYTES)) {
+        for ((page, hash), bytes) in (first..).zip(hashes).zip(buffer.as_chunks_mut::<PAGE_BYTES>().0) {
             if *hash != UNKNOWN {
                 fill(&*self.file, offset_of(page), bytes)?;
             }

@@ -96,7 +96,7 @@ async fn upgrade(world: World, plan: Plan) -> sim::Result<Stage> {
     let upgraded = Arc::<Mutex<BTreeSet<String>>>::default();
     let known = Arc::clone(&upgraded);
     let settings = move |settings: Settings| {
-        let name = ::sim::Machine::current().map(|machine| machine.name()).unwrap_or_default();
+        let name = ::sim::Machine::current().map_or_default(|machine| machine.name());
         match (is_old, known.lock().expect("nothing panics with it").contains(&name)) {
             (true, false) => settings.pretend_versions(STORE_VERSION - 1..=STORE_VERSION - 1),
             (true, true) => settings.pretend_versions(STORE_VERSION..=STORE_VERSION),

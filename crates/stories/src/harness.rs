@@ -163,7 +163,7 @@ pub(crate) fn has_splits(world: &World) -> bool {
 async fn split_shards(world: World, store: Arc<Store>) {
     loop {
         tokio::time::sleep(Duration::from_millis(500 + world.random().below(8_000))).await;
-        let shards = store.status().map(|status| status.shards).unwrap_or_default();
+        let shards = store.status().map_or_default(|status| status.shards);
         if (1..SHARDS_MAX).contains(&shards.len()) {
             let shard =
                 &shards[usize::try_from(world.random().below(shards.len() as u64)).expect("it is an index")];

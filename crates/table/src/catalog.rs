@@ -193,7 +193,7 @@ impl Catalog {
     }
 
     pub(crate) fn peers(&self) -> Vec<NodeId> {
-        let peers = self.system.net().map(|net| net.peers()).unwrap_or_default().into_iter();
+        let peers = self.system.net().map_or_default(|net| net.peers()).into_iter();
         peers.filter(|peer| peer.connected && peer.role == Some(Role::Node)).map(|peer| peer.id).collect()
     }
 

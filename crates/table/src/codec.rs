@@ -51,14 +51,14 @@ impl<T: Wire> Codec<T> {
             let (value, signature) = writing
                 .encode_stored_signed(value)
                 .map_err(|error| format!("`{}` cannot be encoded: {error}", T::TAG))?;
-            let mut written = postcard::to_allocvec(&T::VERSION).expect("a number");
+            let mut written = postcard::to_vec(&T::VERSION).expect("a number");
             written.extend_from_slice(&value);
             Ok(signed::join(written.into(), if is_fixed::<T>() { &[] } else { signature.as_bytes() }))
         };
         let read = move |written: &[u8]| {
             let (written, signature) = signed::split(written);
             let (version, value) =
-                postcard::take_from_bytes::<u16>(written).map_err(|error| error.to_string())?;
+                postcard::take_from_bytes::<u16>(written).map_err(|_| "it has no version".to_owned())?;
             let reader = readers.get(&version);
             let reader = reader.ok_or_else(|| format!("it has version {version} of `{}`", T::TAG))?;
             reader(&reading, value, signature)

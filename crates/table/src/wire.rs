@@ -127,7 +127,7 @@ pub(crate) fn catalog() -> ServerName {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_allocvec(value).expect("plain data, and a growing buffer").into()
+    postcard::to_vec(value).expect("plain data, and a growing buffer").into()
 }
 
 /// A body that is not sent in parts.

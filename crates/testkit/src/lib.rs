@@ -10,10 +10,12 @@
 //! | [`Fleet`] | nodes that keep their ports and data folders across restarts, and the command line that asks them |
 //! | [`Network`] | a network namespace for each host, behind a router that can drop or delay packets |
 //! | [`Port`], [`free_ports`] | ports that no other test uses |
+//! | [`Artifacts`] | the libraries that cargo has built, for a test that calls `rustc` |
 //! | [`until`] | polling for a condition |
 //!
 //! All functions block. The feature `tokio` adds waits that do not.
 
+mod artifacts;
 #[cfg(feature = "tokio")]
 mod asynchronous;
 pub mod corpus;
@@ -32,6 +34,7 @@ use std::io::Write;
 #[cfg(unix)]
 pub use rustix::process::Signal;
 
+pub use self::artifacts::Artifacts;
 #[cfg(feature = "tokio")]
 pub use self::asynchronous::{eventually, in_time, until_ok};
 pub use self::fleet::Fleet;

@@ -13,7 +13,7 @@
 //! | serde | the errors of compound types begin with the words in `WORDINGS` | signatures |
 //! | serde, `rust_decimal` | a string, a number, a `Decimal` and a name each report what they expect, in any words | signatures |
 //! | serde | it writes an IPv6 socket address as `SocketAddr::V6` | the choice of the encoding |
-//! | postcard | it answers `deserialize_any` with `WontImplement` | the choice of the encoding |
+//! | postcard | it answers `deserialize_any` with `UnsupportedDeserAny` | the choice of the encoding |
 //! | `serde_json` | it writes a `RawValue` as a struct with a private name | the bytes of such a value |
 //! | `rust_decimal` | it calls `serialize_str` itself, in another file than a `String` does. Its types are in `rust_decimal::`, and it has 96 bits and 28 places | marks, the checks of rounding |
 //! | the compiler | `type_name` gives the paths of the standard library's types, such as `HashMap`, and a tuple its parentheses | the order of hash maps, signatures, the hashes of a workflow's calls |

@@ -98,7 +98,7 @@ pub(crate) enum Attempt {
 
 /// A target for a message or a reply.
 pub(crate) trait BodySlot: Target {
-    fn read_postcard(&mut self, bytes: &[u8]) -> postcard::Result<Remainder>;
+    fn read_postcard(&mut self, bytes: &[u8]) -> Result<Remainder, crate::body::PostcardError>;
 
     fn sendable(&self) -> &dyn Sendable;
 
@@ -121,7 +121,7 @@ impl<T: DeserializeOwned> Target for Option<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> BodySlot for Option<T> {
-    fn read_postcard(&mut self, bytes: &[u8]) -> postcard::Result<Remainder> {
+    fn read_postcard(&mut self, bytes: &[u8]) -> Result<Remainder, crate::body::PostcardError> {
         let (value, remainder) = decimals::take(bytes)?;
         *self = Some(value);
         Ok(remainder)

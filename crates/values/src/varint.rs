@@ -75,7 +75,7 @@ mod tests {
             let mut body = Vec::new();
             put_number(&mut body, number);
             put_bytes(&mut body, &[7; 200]);
-            assert_eq!(body, postcard::to_allocvec(&(number, vec![7_u8; 200])).unwrap());
+            assert_eq!(body, postcard::to_vec(&(number, vec![7_u8; 200])).unwrap());
             let mut rest = &body[..];
             assert_eq!((take_number(&mut rest), take_bytes(&mut rest)), (Some(number), Some(&[7; 200][..])));
             assert!(rest.is_empty() && take_byte(&mut rest).is_none());

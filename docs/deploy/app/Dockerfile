@@ -1,6 +1,6 @@
 # Your program and the command line in a container. From your project, which is beside the checkout `clusterluck`:
 #   docker build --build-context checkout=../clusterluck -t app .
-# The latest stable Rust, because your Cargo.lock may need more than our minimum of 1.90.
+# The latest stable Rust, because your Cargo.lock may need more than our minimum of 1.100.
 ARG RUST_VERSION=1
 FROM rust:${RUST_VERSION}-slim-bookworm AS build
 COPY --from=checkout . /src/clusterluck

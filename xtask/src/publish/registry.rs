@@ -109,7 +109,7 @@ impl State {
             "vers": metadata["vers"],
             "deps": dependencies,
             "features": metadata["features"],
-            "cksum": format!("{:x}", Sha256::digest(archive)),
+            "cksum": String::from_iter(Sha256::digest(archive).iter().map(|byte| format!("{byte:02x}"))),
         });
         self.crates
             .insert(metadata["name"].as_str().unwrap().to_owned(), (line.to_string(), archive.to_vec()));

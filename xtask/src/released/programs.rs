@@ -238,9 +238,7 @@ pub(crate) fn libraries(root: &Path) -> Result<Vec<OsString>> {
     let output = build.stderr(Stdio::inherit()).output().context("starting cargo")?;
     ensure!(output.status.success(), "today's crates do not build");
 
-    let mut search = OsString::from("dependency=");
-    search.push(metadata.target_directory.join("debug/deps"));
-    let mut arguments = vec!["-L".into(), search];
+    let mut arguments = testkit::Artifacts(metadata.target_directory.join("debug").into()).search_paths();
     for message in Message::parse_stream(&output.stdout[..]) {
         match message? {
             Message::CompilerArtifact(artifact) => {

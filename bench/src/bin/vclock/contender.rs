@@ -26,7 +26,7 @@ pub(crate) trait Contender<A: Actor>: Clone + 'static {
 }
 
 fn postcard(value: &impl Serialize) -> usize {
-    postcard::to_allocvec(value).expect("memory does not run out").len()
+    postcard::to_vec(value).expect("memory does not run out").len()
 }
 
 impl<A: Actor> Contender<A> for vclock::VClock<A> {

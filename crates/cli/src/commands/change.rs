@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use clusterluck::control::{self, Departure, NodeInfo, Risks};
 use clusterluck::gossip::discovery::dns::LOOKUP_MAX;
@@ -215,9 +215,10 @@ fn triples(words: &[String]) -> Result<Vec<NodeInfo>> {
         words.len()
     );
     words
-        .chunks_exact(3)
-        .map(|words| {
-            let [id, host, port] = words else { bail!("give each node as <id> <host> <port>") };
+        .as_chunks::<3>()
+        .0
+        .iter()
+        .map(|[id, host, port]| {
             let parsed: NodeId =
                 id.parse().map_err(|error| anyhow!("`{id}` is not a valid node id: {error}"))?;
             let port = port
@@ -231,7 +232,7 @@ fn triples(words: &[String]) -> Result<Vec<NodeInfo>> {
 /// Whether a list can only mean `id host port …`: every third word is a port.
 fn are_triples(words: &[String]) -> bool {
     words.len().is_multiple_of(3)
-        && words.chunks_exact(3).all(|words| words[2].parse::<u16>().is_ok_and(|port| port > 0))
+        && words.as_chunks::<3>().0.iter().all(|words| words[2].parse::<u16>().is_ok_and(|port| port > 0))
 }
 
 /// Reads the number of points of a node.

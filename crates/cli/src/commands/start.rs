@@ -380,9 +380,8 @@ impl Start {
                 let alone = if alone.is_some() { ", alone so far" } else { "" };
                 let ring = ring.map_or("in no ring".to_owned(), |ring| format!("in ring `{ring}`{alone}"));
                 let command = inspect_command(&node.address, secrets);
-                let metrics = metrics
-                    .map(|address| format!(", metrics at http://{address}/metrics"))
-                    .unwrap_or_default();
+                let metrics =
+                    metrics.map_or_default(|address| format!(", metrics at http://{address}/metrics"));
                 format!(
                     "{GOOD}ready{GOOD:#} {STRONG}{}{STRONG:#} at {}, {ring}{metrics}  {FAINT}inspect it: {command}{FAINT:#}",
                     node.id, node.address

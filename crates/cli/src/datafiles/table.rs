@@ -70,7 +70,7 @@ impl Table {
             _ => loop {
                 match reader.next()? {
                     Some(row) if row.line < header_line => titles.push_back(row),
-                    row => break row.map(|row| row.cells).unwrap_or_default(),
+                    row => break row.map_or_default(|row| row.cells),
                 }
             },
         };

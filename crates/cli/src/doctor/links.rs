@@ -31,7 +31,7 @@ pub(super) fn silent(Surveys { now, .. }: Surveys<'_>) -> Vec<Found> {
 
 /// It was silent some seconds ago. One stall need not be a fault, but it shows where a silence has moved from.
 pub(super) fn was_silent(Surveys { now, before }: Surveys<'_>) -> Vec<Found> {
-    let earlier = before.map(|before| silent(Surveys { now: before, before: None })).unwrap_or_default();
+    let earlier = before.map_or_default(|before| silent(Surveys { now: before, before: None }));
     let ids = earlier.into_iter().flat_map(|found| found.about).filter(|id| now.on(id).is_some());
     let found = ids.map(|id| Found {
         says: format!("{id} did not answer some seconds ago, and answers now"),
@@ -186,7 +186,7 @@ fn gap(now: &Survey, these: &BTreeSet<&str>, those: &BTreeSet<&str>) -> Found {
             format!("{} are partitioned from {}; all are alive", listed(these), listed(those))
         }
     };
-    let place = |side: &[&str]| side.first().map(|id| now.members[*id].address()).unwrap_or_default();
+    let place = |side: &[&str]| side.first().map_or_default(|id| now.members[*id].address());
     let pairs = these.iter().flat_map(|one| those.iter().map(move |other| pair(one, other)));
     Found {
         about: sides.concat().into_iter().map(str::to_owned).collect(),
@@ -274,7 +274,7 @@ fn reasons(now: &Survey, id: &str) -> Vec<String> {
 }
 
 fn since(time: Option<Duration>) -> String {
-    time.map(|time| format!(" for {}", span(time))).unwrap_or_default()
+    time.map_or_default(|time| format!(" for {}", span(time)))
 }
 
 /// Enough to show their common cause.

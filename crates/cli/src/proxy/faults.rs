@@ -39,7 +39,7 @@ impl Faults {
     pub(crate) fn route(&self, from: &str, to: &str) -> Route {
         // The map's keys are owned and these names are borrowed. There are few entries, and this runs for every 16 KiB.
         let found = self.ways.iter().find(|((of, at), _)| of == from && at == to);
-        found.map(|(_, route)| *route).unwrap_or_default()
+        found.map_or_default(|(_, route)| *route)
     }
 
     fn each(&mut self, from: &[String], to: &[String], change: impl Fn(&mut Route)) {

@@ -91,7 +91,7 @@ impl Columns {
         let style = if member.connected { liveness_style(&member.liveness) } else { BAD };
         let id = fitted(&printable(&member.node.id), self.id);
         let address = self.address.map(|width| fitted(&place(&member.node), width));
-        let address = address.map(|address| format!("{FAINT}{address}{FAINT:#}  ")).unwrap_or_default();
+        let address = address.map_or_default(|address| format!("{FAINT}{address}{FAINT:#}  "));
         let bar = match member.joining {
             true => fitted(JOINING, self.bar),
             false => bar(member.ownership / self.full, self.bar),

@@ -30,7 +30,7 @@ pub enum CheckError {
 /// What an app knows about its stored types.
 pub(super) struct StoredTypes {
     /// Each adds a declaration to a program, from its name and its settings.
-    pub(super) adders: Vec<(Label, fn(&mut Program, &str, AnySettings))>,
+    pub(super) adders: Vec<(Label, Adder)>,
     pub(super) retired: Vec<String>,
     progress: Box<ReportProgress>,
 }
@@ -101,3 +101,6 @@ impl App {
         self
     }
 }
+
+/// Adds a declaration to the program of a check.
+type Adder = fn(&mut Program, &str, AnySettings);

@@ -13,7 +13,7 @@ use netkernel::{MemoryNetwork, Net, ServerName};
 /// succeeded.
 pub(crate) fn commands(commands: &[u8]) -> bool {
     let request = |command: &[u8]| match command.iter().position(|byte| *byte == b' ') {
-        Some(at) => postcard::to_allocvec(&(1_u16, &command[..at], &command[at + 1..])).unwrap().into(),
+        Some(at) => postcard::to_vec(&(1_u16, &command[..at], &command[at + 1..])).unwrap().into(),
         None => Bytes::copy_from_slice(command),
     };
     let replies = send(&ServerName::control(), commands.split(|byte| *byte == b'|').map(request));

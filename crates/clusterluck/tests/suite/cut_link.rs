@@ -48,7 +48,7 @@ impl<E: Debug + Clone + Send + 'static> Calls<E> {
         nodes.each(move |service| {
             let (calls, world) = (calls.clone(), World::current().unwrap());
             async move {
-                for number in 0.. {
+                for number in 0..1_000_000 {
                     let began = world.elapsed();
                     let error = call(Arc::clone(&service), number).await.err();
                     calls.0.lock().unwrap().push((began, world.elapsed().saturating_sub(began), error));

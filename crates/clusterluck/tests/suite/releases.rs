@@ -20,11 +20,11 @@ fn cookie() -> Cookie {
 
 /// A struct of another release, as it travels: its fields with their length before them.
 fn of_fields(fields: &impl Serialize) -> Vec<u8> {
-    sized(&postcard::to_allocvec(fields).unwrap())
+    sized(&postcard::to_vec(fields).unwrap())
 }
 
 fn sized(bytes: &[u8]) -> Vec<u8> {
-    postcard::to_allocvec(bytes).unwrap()
+    postcard::to_vec(bytes).unwrap()
 }
 
 /// A node of another release: whatever it is asked, it gives this answer.
@@ -71,7 +71,7 @@ async fn answered_to(request: Vec<u8>) -> Result<Vec<u8>, Failure> {
 }
 
 fn request(version: u16, command: &str, arguments: Vec<u8>) -> Vec<u8> {
-    postcard::to_allocvec(&(version, command, arguments)).unwrap()
+    postcard::to_vec(&(version, command, arguments)).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -139,7 +139,7 @@ async fn arguments_of_an_older_and_of_a_newer_command_line_are_understood() {
         let answer = answered_to(request(1, "follow", arguments)).await.unwrap();
         assert!(!answer.is_empty());
     }
-    let ours = postcard::to_allocvec(&Follow { seen: 0, wait_ms: 0 }).unwrap();
+    let ours = postcard::to_vec(&Follow { seen: 0, wait_ms: 0 }).unwrap();
     assert_eq!(ours, of_fields(&(0_u64, 0_u64)));
 }
 

@@ -93,7 +93,7 @@ impl RaftSnapshotBuilder<Types> for MachineStore {
 
     /// Builds nothing: it only reports the stored state, which is the limit for purging. openraft drops the data.
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, AnyData>> {
-        let applied = self.machine.stored().await?.map(|stored| stored.applied).unwrap_or_default();
+        let applied = self.machine.stored().await?.map_or_default(|stored| stored.applied);
         Snapshot { applied, data: () }.erase().into_raft()
     }
 }

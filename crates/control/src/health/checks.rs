@@ -32,8 +32,7 @@ async fn check_health(node: &Operated) {
     let health = bounded(node, "the health check", Box::pin(readiness::health(node))).await;
     // A node that hangs or stops fails its probe too.
     let is_ready = health.as_ref().is_some_and(Health::is_ready);
-    *node.last_health.metrics() =
-        of_health(is_ready, &health.map(|health| health.findings).unwrap_or_default());
+    *node.last_health.metrics() = of_health(is_ready, &health.map_or_default(|health| health.findings));
 }
 
 async fn fetch_metrics(node: &Operated) {

@@ -90,7 +90,7 @@ pub(crate) fn read<C: Command>(arguments: &[u8]) -> Result<C, Failure> {
 }
 
 pub(crate) fn encoded(answer: &impl Serialize) -> Response {
-    Ok(postcard::to_allocvec(answer).expect("answers are plain data, which always encodes"))
+    Ok(postcard::to_vec(answer).expect("answers are plain data, which always encodes"))
 }
 
 impl fmt::Debug for Commands {

@@ -109,7 +109,7 @@ impl Serialize for Failure {
                 Failure::serialize(self.0, serializer)
             }
         }
-        let kind = postcard::to_allocvec(&Kind(self)).map_err(serde::ser::Error::custom)?;
+        let kind = postcard::to_vec(&Kind(self)).map_err(serde::ser::Error::custom)?;
         Serialize::serialize(&WireFailure { words: self.to_string(), kind }, serializer)
     }
 }
@@ -134,14 +134,14 @@ mod tests {
     #[test]
     fn a_failure_of_a_later_release_keeps_its_words() {
         let told = WireFailure { words: "the node is on holiday".into(), kind: vec![99, 1, 2] };
-        let read: Failure = postcard::from_bytes(&postcard::to_allocvec(&told).unwrap()).unwrap();
+        let read: Failure = postcard::from_bytes(&postcard::to_vec(&told).unwrap()).unwrap();
         assert_eq!(read, Failure::Failed { reason: "the node is on holiday".into() });
     }
 
     #[test]
     fn a_failure_that_is_known_is_read_as_what_it_is() {
         for failure in [Failure::NotInRing, Failure::UnknownNode { id: "n".into() }] {
-            let sent = postcard::to_allocvec(&failure).unwrap();
+            let sent = postcard::to_vec(&failure).unwrap();
             assert_eq!(postcard::from_bytes::<Failure>(&sent).unwrap(), failure);
         }
     }

@@ -6,8 +6,10 @@
 //!
 //! Without the length, a field appended to the elements of a list would be read as the start of the next element.
 
+use std::convert::Infallible;
+
 use postcard::de_flavors::Flavor;
-use postcard::{Deserializer, Error, Result};
+use postcard::{Deserializer, DeserializerError, UnexpectedEnd};
 use serde::Deserialize;
 
 /// Adds the length prefix to structs that derive serde's traits with `#[serde(remote = "Self")]`.
@@ -21,7 +23,7 @@ macro_rules! growing {
                         $name::serialize(self.0, serializer)
                     }
                 }
-                let fields = postcard::to_allocvec(&Fields(self)).map_err(serde::ser::Error::custom)?;
+                let fields = postcard::to_vec(&Fields(self)).map_err(serde::ser::Error::custom)?;
                 serializer.serialize_bytes(&fields)
             }
         }
@@ -45,7 +47,9 @@ macro_rules! growing {
 pub(crate) use growing;
 
 /// Decodes a struct whose trailing fields may be missing.
-pub(crate) fn padded<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T> {
+pub(crate) fn padded<'de, T: Deserialize<'de>>(
+    bytes: &'de [u8],
+) -> Result<T, DeserializerError<UnexpectedEnd, Infallible>> {
     T::deserialize(&mut Deserializer::from_flavor(Padded { bytes, zeros: ZEROS }))
 }
 
@@ -57,9 +61,10 @@ struct Padded<'de> {
 
 impl<'de> Flavor<'de> for Padded<'de> {
     type Remainder = ();
-    type Source = &'de [u8];
+    type PopError = UnexpectedEnd;
+    type FinalizeError = Infallible;
 
-    fn pop(&mut self) -> Result<u8> {
+    fn pop(&mut self) -> Result<u8, UnexpectedEnd> {
         self.try_take_n(1).map(|taken| taken[0])
     }
 
@@ -67,20 +72,20 @@ impl<'de> Flavor<'de> for Padded<'de> {
         Some(self.bytes.len())
     }
 
-    fn try_take_n(&mut self, count: usize) -> Result<&'de [u8]> {
+    fn try_take_n(&mut self, count: usize) -> Result<&'de [u8], UnexpectedEnd> {
         // A field is either complete or absent.
         let absent = self.bytes.is_empty();
         let source = if absent { &mut self.zeros } else { &mut self.bytes };
         if absent && count > NUMBER_BYTES {
             // A string whose declared bytes are missing.
-            return Err(Error::DeserializeUnexpectedEnd);
+            return Err(UnexpectedEnd);
         }
-        let (taken, rest) = source.split_at_checked(count).ok_or(Error::DeserializeUnexpectedEnd)?;
+        let (taken, rest) = source.split_at_checked(count).ok_or(UnexpectedEnd)?;
         *source = rest;
         Ok(taken)
     }
 
-    fn finalize(self) -> Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }
@@ -131,8 +136,10 @@ mod tests {
         }
     }
 
-    fn carried<A: Serialize, B: for<'de> Deserialize<'de>>(sent: &A) -> postcard::Result<B> {
-        postcard::from_bytes(&postcard::to_allocvec(sent).unwrap())
+    fn carried<A: Serialize, B: for<'de> Deserialize<'de>>(
+        sent: &A,
+    ) -> Result<B, impl std::error::Error + PartialEq + use<A, B>> {
+        postcard::from_bytes(&postcard::to_vec(sent).unwrap())
     }
 
     #[test]

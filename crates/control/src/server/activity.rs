@@ -75,7 +75,7 @@ fn hot_keys(servers: &System) -> Vec<HotKeyInfo> {
 fn mailboxes(servers: &System) -> Vec<MailboxInfo> {
     let backlogged = servers.named_servers().into_iter().filter(|server| server.mailbox_messages > 0);
     let info = |server: genserver::ServerInfo| MailboxInfo {
-        server: server.pid.name().map(ToString::to_string).unwrap_or_default(),
+        server: server.pid.name().map_or_default(ToString::to_string),
         waiting: server.mailbox_messages as u64,
         capacity: server.mailbox_capacity as u64,
     };

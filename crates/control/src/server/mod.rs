@@ -170,7 +170,7 @@ impl Server {
                 never = questions.answer(&shared.node.kernel, &from, &responder) => never,
             };
             let (response, kept) = fitting(response.map_err(Failure::shortened), &shared.answers);
-            let encoded = postcard::to_allocvec(&response);
+            let encoded = postcard::to_vec(&response);
             responder.reply(encoded.expect("bytes and texts always encode").into());
             drop(permit);
             if let Some(answer) = kept {
@@ -203,25 +203,21 @@ impl Server {
     }
 
     /// The node's metrics, after a check of its readiness and findings. It takes two seconds at most.
-    #[must_use]
     pub fn checked_metrics(&self) -> BoxFuture<'_, Vec<Metric>> {
         Box::pin(metrics::check_and_measure(&self.0.node))
     }
 
     /// The node's readiness and problems. It takes three seconds at most.
-    #[must_use]
     pub fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(readiness::health(&self.0.node))
     }
 
     /// Hands all data over, and leaves the ring. It fails after `within`, or when nothing has moved for 30 s.
-    #[must_use]
     pub fn leave(&self, within: Option<Duration>) -> BoxFuture<'_, Result<Operation, LeaveError>> {
         Box::pin(drain::leave(&self.0.node, within.and_then(|within| Instant::now().checked_add(within))))
     }
 
     /// Leaves the ring at once, and logs the resulting risks.
-    #[must_use]
     pub fn leave_by_force(&self) -> BoxFuture<'_, Result<Operation, LeaveError>> {
         Box::pin(async { Ok(drain::force(&self.0.node).await?.0) })
     }

@@ -24,7 +24,7 @@ pub(crate) fn values(bytes: &[u8]) -> bool {
 
 /// A decoded value must encode to bytes that decode to it again.
 fn round_trip<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> bool {
-    let encode = |value: T| postcard::to_allocvec(&value).expect("a decoded value encodes");
+    let encode = |value: T| postcard::to_vec(&value).expect("a decoded value encodes");
     let Ok(encoded) = postcard::from_bytes(bytes).map(encode) else { return false };
     assert_eq!(postcard::from_bytes(&encoded).map(encode), Ok(encoded), "{}", std::any::type_name::<T>());
     true

@@ -147,7 +147,7 @@ impl Followers {
     ) -> T {
         let (body, collections) = &mut *locked(&self.last_read);
         if *body != stored.body {
-            *collections = encoding::tree_of(stored).map(|tree| Header::all_in(&tree)).unwrap_or_default();
+            *collections = encoding::tree_of(stored).map_or_default(|tree| Header::all_in(&tree));
             *body = stored.body.clone();
         }
         look(collections)

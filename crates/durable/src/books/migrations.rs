@@ -57,7 +57,7 @@ impl Migrations {
         }
         self.last_id += 1;
         // The commands that still poll the old pass get the new one, so they cannot replace each other's for ever.
-        let mut runs = self.passes.remove(&name).map(|old| old.runs).unwrap_or_default();
+        let mut runs = self.passes.remove(&name).map_or_default(|old| old.runs);
         runs.push_front(run);
         runs.truncate(RUNS_MAX);
         let (id, progress) = (self.last_id, Migration::default());

@@ -66,7 +66,7 @@ impl Admission {
 
     /// Why this node runs none of the held kinds.
     pub(crate) fn error(&self) -> Option<Error> {
-        Some(self.held.borrow().error()).filter(|_| self.holds_any())
+        self.holds_any().then(|| self.held.borrow().error())
     }
 
     /// Waits until it holds nothing.

@@ -77,7 +77,7 @@ impl<T> Changed<T> {
             Ok(StoredChange::Deleted) => Ok(None),
             Ok(StoredChange::Unreadable(reason)) => Err(reason),
             Ok(change) => system.scope(|| decode(system, change)).map(Some),
-            Err(error) => Err(error.to_string()),
+            Err(_) => Err("it is malformed".to_owned()),
         };
         let value =
             value.map_err(|reason| format!("a change of `{}` cannot be read: {reason}", event.key))?;

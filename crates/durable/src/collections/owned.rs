@@ -131,7 +131,7 @@ fn disown(handle: &Handle) {
 }
 
 fn ids_in(state: Option<&Tree>) -> impl Iterator<Item = u64> + use<> {
-    let headers = state.map(Header::all_in).unwrap_or_default();
+    let headers = state.map_or_default(Header::all_in);
     headers.into_iter().map(|(_, header)| header.id()).filter(|id| *id > 0)
 }
 

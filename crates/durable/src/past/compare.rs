@@ -49,7 +49,7 @@ impl PastKey {
         let trees = [now.as_ref().map(|now| self.tree(now)).transpose()?, Some(self.tree(&self.state)?)];
         differences.add("", trees[0].as_ref(), trees[1].as_ref());
         // Where only one of the two has a collection, the states differ.
-        let (now, then) = (now.as_ref().map(headers).unwrap_or_default(), headers(&self.state));
+        let (now, then) = (now.as_ref().map_or_default(headers), headers(&self.state));
         for (field, header) in then.into_iter().filter(|(field, _)| now.contains_key(field)) {
             self.compare_rows(&field, self.rows_of(Some(header)), &mut differences).await?;
         }

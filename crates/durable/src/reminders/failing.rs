@@ -134,7 +134,7 @@ pub(crate) async fn retry(
     from: Bytes,
     responder: Responder,
 ) -> Result<(), Broken> {
-    let prefix = failing(&key.as_ref().map(scheduled).unwrap_or_default());
+    let prefix = failing(&key.as_ref().map_or_default(scheduled));
     let from = from.max(prefix.clone());
     let retried = retry_page(&leader, (&from, &prefix), &|key, _, _| key.kind() == kind).await?;
     let reply = retried

@@ -33,7 +33,7 @@ pub(crate) async fn run(node: Arc<Node>, host: Host) {
         let program = declared.borrow_and_update().clone();
         let settled = async {
             settle(&node, &host, &program).await;
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         host::select! {
             biased;

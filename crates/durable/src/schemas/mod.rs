@@ -76,7 +76,7 @@ async fn apply(leader: &Leader, name: &str, change: SchemaChange) -> Result<bool
             accepted.accept(name, schema, has_keys);
         }
         SchemaChange::Accept(schema) | SchemaChange::Replace(schema) => {
-            accepted.accept(name, schema, has_keys)
+            accepted.accept(name, schema, has_keys);
         }
         SchemaChange::Forget if !has_keys => *accepted = Accepted { is_removed: true, ..Accepted::default() },
         SchemaChange::Remove | SchemaChange::Forget => accepted.is_removed = true,

@@ -17,7 +17,6 @@ pub trait AbsenceCall<R> {
     /// Repeats a call whose reply `is_absent`, until no committed message with one of these tags is on its way to the key.
     ///
     /// Such a reply must have no effect, and leave its idempotency key unused. Only then are the other shards asked.
-    #[must_use]
     fn confirming_absence(
         self,
         tags: &'static [&'static str],

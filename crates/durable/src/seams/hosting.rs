@@ -115,7 +115,7 @@ impl HostingCaller for Caller {
     }
 
     fn members_with(&self, kind: &str) -> Vec<NodeId> {
-        self.0.host.get().and_then(Weak::upgrade).map(|host| host.members_with(kind)).unwrap_or_default()
+        self.0.host.get().and_then(Weak::upgrade).map_or_default(|host| host.members_with(kind))
     }
 
     fn begin_work(&self) -> Work {

@@ -35,7 +35,7 @@ impl Active {
             return Ok(());
         }
         let trailer = postcard::from_bytes::<(Ask, AskTrailer)>(&item.scheduled.message.body);
-        let signatures = trailer.map(|(_, trailer)| trailer.signatures).unwrap_or_default();
+        let signatures = trailer.map_or_default(|(_, trailer)| trailer.signatures);
         let server = &mut self.loaded.as_mut().expect("the caller has loaded it").server;
         let staged = self.leader.node.check_type(&self.key, ask.declared.as_deref()).and_then(|()| {
             let stage = || {

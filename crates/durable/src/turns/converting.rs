@@ -111,7 +111,7 @@ impl Converter<'_> {
                 break;
             }
         }
-        Ok(Ok(self.conversion(stored, current, rows, next)))
+        Ok(Ok(self.conversion(&stored, current, rows, next)))
     }
 
     async fn patch(&self, stored: Expiring<Tagged>, json: &str) -> Result<Conversion, String> {
@@ -125,7 +125,7 @@ impl Converter<'_> {
             let patched = self.current(&merged, None).await?;
             Current { writes: current.writes, ..patched }
         };
-        Ok(self.conversion(stored, patched, Vec::new(), None))
+        Ok(self.conversion(&stored, patched, Vec::new(), None))
     }
 
     /// It loads the state, and encodes it again. Only a server in another language applies the patch itself.
@@ -251,7 +251,7 @@ impl Converter<'_> {
 
     fn conversion(
         &self,
-        stored: Expiring<Tagged>,
+        stored: &Expiring<Tagged>,
         current: Current,
         rows: Vec<Write>,
         next: Option<Bytes>,
@@ -260,7 +260,7 @@ impl Converter<'_> {
         let is_same = (&old.tag, old.version) == (&new.tag, new.version)
             && (old.body == new.body || (encoding::is_named(old) && same_value(self, old, new)));
         let converted = Converted { is_state_changed: !is_same, rows: rows.len() as u64, next };
-        let row = Expiring { value: current.value, ..stored };
+        let row = Expiring { value: current.value, ..*stored };
         let mut record = TurnRecord::default();
         if !is_same || !rows.is_empty() {
             // What an upgrade has written to a collection replaces the converted row.
@@ -282,7 +282,7 @@ fn same_value(Converter { leader, kind, .. }: &Converter<'_>, old: &Tagged, new:
 async fn finish_turn(server: &mut dyn Server, link: &Link, kind: &dyn AnyKind) -> Result<(), String> {
     let turn = poll_fn(|context| server.poll_turn(context));
     match link.activity.run(kind.options().turn_timeout, false, turn).await.map_err(reason)? {
-        Ok(Outcome::Fail(reason)) => Err(reason.to_string()),
+        Ok(Outcome::Fail(reason)) => Err(reason.clone()),
         Ok(Outcome::Continue | Outcome::Stop) => Ok(()),
         Err(exit) => Err(exit.to_string()),
     }

@@ -282,7 +282,7 @@ fn a_scan_ends_although_a_hot_key_outruns_its_consumer_and_its_reader() {
             }))
             .await;
             site.each(|app| async move {
-                for count in 0_u64.. {
+                for count in 0..u64::MAX {
                     app.get(ITEMS).key("00").write(count.to_string()).await.unwrap();
                     tokio::time::sleep(SECOND / 10).await;
                 }

@@ -279,7 +279,7 @@ fn a_paused_shard_delivers_its_own_messages_while_many_reads_wait() {
         let site = Site::start(&world, 3, (build(), shards(1)), None).await?;
         let has_split = site.with(async |store| {
             let send = async |from: u32| {
-                for number in 0.. {
+                for number in 0..1_000_000 {
                     let sent = diary(&store, from).pass_on(diary(&store, from + 1), number);
                     sent.timeout(30 * SECOND).await.unwrap();
                 }

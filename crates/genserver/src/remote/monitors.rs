@@ -324,7 +324,7 @@ pub(crate) async fn follow(system: WeakSystem, mut events: PeerEvents) {
             Ok(Some(_)) => {}
             Ok(None) => return system.monitors().lost(|_| true),
             Err(_lagged) => {
-                let peers = system.net().map(|net| net.peers()).unwrap_or_default();
+                let peers = system.net().map_or_default(|net| net.peers());
                 let up = |node: &NodeId| peers.iter().any(|peer| peer.connected && peer.id == *node);
                 system.monitors().lost(|node| !up(node));
             }

@@ -33,32 +33,77 @@ macro_rules! message {
     };
 }
 
-message!(/// Answers what it holds.
-    Echo(u64), "echo", u64);
-message!(/// Keeps the reply until `Release`.
-    Hold, "hold", u64);
-message!(/// Answers all that are held.
-    Release(u64), "release");
-message!(/// Drops all that are held.
-    Forget, "forget");
-message!(/// Drops its reply.
-    Drop, "drop", u64);
-message!(/// Panics in the call's handler.
-    PanicInCall, "panic-in-call", u64);
-message!(/// Panics in the cast's handler.
-    PanicInCast, "panic-in-cast");
-message!(/// Keeps the server busy for so many milliseconds, then answers whether the caller has left.
-    Work(u64), "work", bool);
-message!(/// Casts work.
-    Toil(u64), "toil");
-message!(/// Logs a number.
-    Log(u64), "log");
-message!(/// The numbers logged.
-    Logged, "logged", Vec<u64>);
-message!(/// Ends the server normally.
-    Quit, "quit");
-message!(/// Ends the server as a failure.
-    Fail(String), "fail");
+message!(
+    /// Answers what it holds.
+    Echo(u64),
+    "echo",
+    u64
+);
+message!(
+    /// Keeps the reply until `Release`.
+    Hold,
+    "hold",
+    u64
+);
+message!(
+    /// Answers all that are held.
+    Release(u64),
+    "release"
+);
+message!(
+    /// Drops all that are held.
+    Forget,
+    "forget"
+);
+message!(
+    /// Drops its reply.
+    Drop,
+    "drop",
+    u64
+);
+message!(
+    /// Panics in the call's handler.
+    PanicInCall,
+    "panic-in-call",
+    u64
+);
+message!(
+    /// Panics in the cast's handler.
+    PanicInCast,
+    "panic-in-cast"
+);
+message!(
+    /// Keeps the server busy for so many milliseconds, then answers whether the caller has left.
+    Work(u64),
+    "work",
+    bool
+);
+message!(
+    /// Casts work.
+    Toil(u64),
+    "toil"
+);
+message!(
+    /// Logs a number.
+    Log(u64),
+    "log"
+);
+message!(
+    /// The numbers logged.
+    Logged,
+    "logged",
+    Vec<u64>
+);
+message!(
+    /// Ends the server normally.
+    Quit,
+    "quit"
+);
+message!(
+    /// Ends the server as a failure.
+    Fail(String),
+    "fail"
+);
 message!(/// Calls `Echo` there, and answers what came of it.
     Relay(Addr<Lab>, u64), "relay", Result<u64, String>);
 message!(/// Calls `Relay` there.

@@ -339,7 +339,7 @@ fn a_size_and_a_run_that_is_over_are_named() {
         assert!(message.ends_with(" bytes is over the limit of 4194304"), "{message}");
         // An address of one server, as it would have been in the ninth run of the node.
         let now = b.system.whereis::<Lab>("lab").unwrap().addr();
-        let mut bytes = postcard::to_extend(&now, Vec::new()).unwrap();
+        let mut bytes = postcard::to_vec(&now).unwrap();
         assert_eq!(&bytes[..4], [1, 1, b'b', 0], "an instance, of node b, in its run 0");
         bytes[3] = 9;
         let earlier: Addr<Lab> = a.system.scope(|| postcard::from_bytes(&bytes)).unwrap();

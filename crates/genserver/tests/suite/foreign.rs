@@ -150,10 +150,10 @@ async fn an_operator_calls_a_server_in_another_language_as_any_other() {
 #[test]
 fn a_message_that_is_wrapped_is_the_request_that_it_stands_for() {
     let request = JsonRequest { tag: "echo".to_owned(), version: Some(1), text: "7".to_owned() };
-    let bytes = postcard::to_allocvec(&request).unwrap();
+    let bytes = postcard::to_vec(&request).unwrap();
     assert_eq!(bytes, b"\x04echo\x01\x01\x017");
-    assert_eq!(postcard::to_allocvec(&InJson(Echo(7))).unwrap(), bytes);
+    assert_eq!(postcard::to_vec(&InJson(Echo(7))).unwrap(), bytes);
     assert_eq!(postcard::from_bytes::<InJson<Echo>>(&bytes).unwrap(), InJson(Echo(7)));
     let reply = Ok::<_, JsonFailure>(FromJson(7_u64));
-    assert_eq!(postcard::to_allocvec(&reply).unwrap(), b"\x00\x017");
+    assert_eq!(postcard::to_vec(&reply).unwrap(), b"\x00\x017");
 }

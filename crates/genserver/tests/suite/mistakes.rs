@@ -8,9 +8,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use testkit::Artifacts;
+
 /// The libraries that the programs use.
 struct Libraries {
-    folder: PathBuf,
+    artifacts: Artifacts,
     genserver: PathBuf,
     serde: PathBuf,
 }
@@ -23,25 +25,24 @@ struct Fault {
 }
 
 impl Libraries {
-    /// Those this test was built with, which lie beside it. There may be others, of other builds: the right ones are those
+    /// Those this test was built with. There may be others, of other builds: the right ones are those
     /// with which the program without a fault compiles.
     fn find() -> Self {
-        let test = std::env::current_exe().unwrap();
-        let folder = test.parent().unwrap().to_owned();
-        for genserver in built(&folder, "genserver") {
-            for serde in built(&folder, "serde") {
-                let libraries = Self { folder: folder.clone(), genserver: genserver.clone(), serde };
+        let artifacts = Artifacts::of_this_test();
+        for genserver in artifacts.libraries("clusterluck-genserver") {
+            for serde in artifacts.libraries("serde") {
+                let libraries = Self { artifacts: artifacts.clone(), genserver: genserver.clone(), serde };
                 if libraries.compile(&programs().join("none.rs")).is_empty() {
                     return libraries;
                 }
             }
         }
-        panic!("the program without a mistake does not compile with what is in {}", folder.display());
+        panic!("the program without a mistake does not compile with what is in {}", artifacts.0.display());
     }
 
     /// The compiler's errors.
     fn compile(&self, program: &Path) -> Vec<Fault> {
-        let out = self.folder.join("mistakes");
+        let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mistakes");
         fs::create_dir_all(&out).unwrap();
         let output = Command::new("rustc")
             .args([
@@ -53,7 +54,7 @@ impl Libraries {
             ])
             .arg(format!("--extern=genserver={}", self.genserver.display()))
             .arg(format!("--extern=serde={}", self.serde.display()))
-            .arg(format!("-Ldependency={}", self.folder.display()))
+            .args(self.artifacts.search_paths())
             .arg(format!("--out-dir={}", out.display()))
             .arg(program)
             .output()
@@ -72,19 +73,6 @@ fn fault(line: &str) -> Option<Fault> {
     let (place, text) = line.split_once(": error")?;
     let number = place.rsplit(':').nth(1).and_then(|number| number.parse().ok());
     Some(Fault { line: number.unwrap_or(0), text: text.to_owned() })
-}
-
-/// The libraries of that name, the newest first.
-fn built(folder: &Path, name: &str) -> Vec<PathBuf> {
-    let prefix = format!("lib{name}-");
-    let mut found: Vec<_> = fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .filter(|path| path.extension().is_some_and(|extension| extension == "rlib"))
-        .filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with(&prefix))
-        .collect();
-    found.sort_by_key(|path| std::cmp::Reverse(path.metadata().unwrap().modified().unwrap()));
-    found
 }
 
 fn programs() -> PathBuf {

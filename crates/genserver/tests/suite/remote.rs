@@ -258,7 +258,7 @@ fn replies_held_on_another_node_arrive() {
 }
 
 fn postcard<T: serde::Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, Vec::new()).expect("plain data")
+    postcard::to_vec(value).expect("plain data")
 }
 
 /// What arrives of an address.

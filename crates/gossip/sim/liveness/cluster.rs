@@ -231,7 +231,7 @@ impl Cluster {
     fn send(&mut self, from: usize, to: usize, signal: Signal) {
         if self.is_calm {
             self.measured.messages += 1;
-            let size = postcard::experimental::serialized_size(&signal).unwrap_or(0) as u64;
+            let size = postcard::serialized_size(&signal).unwrap_or(0) as u64;
             self.measured.bytes += self.header_bytes + size;
         }
         let Some(connection) = self.network.session(from, to) else { return };

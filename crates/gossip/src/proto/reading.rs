@@ -173,6 +173,6 @@ fn member(entry: &Entry) -> Option<Member> {
         incarnation: own.map_or(membership.incarnation, |own| own.incarnation),
         liveness: Liveness::Alive,
         protocols: own.map(|own| own.protocols),
-        tags: own.map(|own| own.tags.clone().into()).unwrap_or_default(),
+        tags: own.map_or_default(|own| own.tags.clone().into()),
     })
 }

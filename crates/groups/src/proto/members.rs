@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(joined, BYTES_MAX / (2 + 255 + 10));
         let whole = Scope::Whole(members.iter().cloned().collect());
         let news = News { run: u64::MAX, count: u64::MAX, scope: whole };
-        assert!(postcard::to_allocvec(&news).unwrap().len() < BYTES_MAX + 100);
+        assert!(postcard::to_vec(&news).unwrap().len() < BYTES_MAX + 100);
         let first = Member { group: group.clone(), server: u64::MAX };
         assert!(members.remove(&first) && !members.remove(&first));
         assert_eq!(members.insert(first.clone()), Ok(true));

@@ -62,8 +62,7 @@ impl Node {
         let kernel = Kernel::bind(config.build().unwrap()).await.unwrap();
         let system = System::new(Arc::new(kernel.clone()), genserver::Config::default());
         let groups = Groups::new(system.clone());
-        let router =
-            Router { servers: system.dispatch(), groups: Some(groups.dispatch()).filter(|_| has_groups) };
+        let router = Router { servers: system.dispatch(), groups: has_groups.then(|| groups.dispatch()) };
         kernel.serve(Arc::new(router) as Arc<dyn Dispatch>);
         Self { kernel, system, groups }
     }

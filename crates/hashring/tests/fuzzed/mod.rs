@@ -38,8 +38,8 @@ pub(crate) fn snapshot(bytes: &[u8]) {
 pub(crate) fn operations(bytes: &[u8]) {
     let mut members: BTreeMap<Node, (u32, Option<u8>)> = BTreeMap::new();
     let (mut ring, mut held) = (HashRing::<Node>::new(), HashRing::new());
-    for operation in bytes.chunks_exact(4).take(64) {
-        let [kind, node, weight, zone] = *operation else { unreachable!("chunks of four") };
+    for operation in bytes.as_chunks::<4>().0.iter().take(64) {
+        let [kind, node, weight, zone] = *operation;
         let (node, weight, zone) = (Node(node), u32::from(weight % 32), zone % 4);
         match kind % 5 {
             0 => {

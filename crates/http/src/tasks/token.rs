@@ -55,7 +55,7 @@ impl Token {
 
     pub(super) fn to_text(&self) -> String {
         let trailer: Trailer = (self.assignment.details, self.abandoned_at_ms);
-        let bytes = postcard::to_allocvec(&(self, trailer)).expect("its parts are messages");
+        let bytes = postcard::to_vec(&(self, trailer)).expect("its parts are messages");
         [VERSION, &URL_SAFE_NO_PAD.encode(bytes)].concat()
     }
 }

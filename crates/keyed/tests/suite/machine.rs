@@ -107,7 +107,7 @@ impl Cluster {
     fn settle(&mut self) {
         while let Some((node, input)) = self.mail.pop_front() {
             let machine = self.machines.get_mut(&node);
-            for action in machine.map(|machine| machine.handle(self.now, input)).unwrap_or_default() {
+            for action in machine.map_or_default(|machine| machine.handle(self.now, input)) {
                 self.act(&node, action);
             }
         }

@@ -25,7 +25,7 @@ async fn no_message_is_lost_or_handled_twice_while_a_key_moves_to_and_fro() {
         }
     };
     let moving = async {
-        for turn in 0.. {
+        for turn in 0..usize::MAX {
             place(&nodes[turn % 3], &[a, b, c]);
             tokio::time::sleep(5 * MS).await;
         }

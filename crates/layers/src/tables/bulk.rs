@@ -139,7 +139,7 @@ impl Uploads {
         if is_full(&uploads) {
             return Err(Failure::Failed { reason: "too many large values are being uploaded".to_owned() });
         }
-        let mut bytes = uploads.remove(&part.id).map(|(bytes, _)| bytes).unwrap_or_default();
+        let mut bytes = uploads.remove(&part.id).map_or_default(|(bytes, _)| bytes);
         if bytes.len() as u64 != part.offset {
             return Err(expired());
         }

@@ -27,7 +27,7 @@ pub(crate) fn inbox(messages: &[u8]) -> bool {
         let mut are_answered = true;
         for message in messages.split(|byte| *byte == b'|') {
             let message = match message.strip_prefix(b"\0@TO") {
-                Some(rest) => [&postcard::to_allocvec(&(0_u8, voter)).unwrap(), rest].concat().into(),
+                Some(rest) => [&postcard::to_vec(&(0_u8, voter)).unwrap(), rest].concat().into(),
                 None => Bytes::copy_from_slice(message),
             };
             are_answered &= call(message).await.is_ok();

@@ -108,10 +108,7 @@ pub fn time_of_day() -> SystemTime {
 #[must_use]
 pub fn has_simulated_clock() -> bool {
     #[cfg(feature = "sim")]
-    if sim::host(Seam::Clock).is_some() {
-        return true;
-    }
-    false
+    sim::host(Seam::Clock).is_some()
 }
 
 /// Runs `work` with [`select!`] in random order, also in a simulation. Returns whether it has begun one there.

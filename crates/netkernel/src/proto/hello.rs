@@ -142,7 +142,7 @@ fn few<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<SessionId>, D::
 pub(crate) const LOST_MAX: usize = 8;
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("plain structs always encode")
+    postcard::to_vec(value).expect("plain structs always encode")
 }
 
 /// A [`Hello`] or a [`Welcome`], followed by this build's release. That is no field of `Hello`, because `Welcome` goes on after it.

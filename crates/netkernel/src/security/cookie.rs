@@ -118,9 +118,9 @@ impl FromStr for Cookie {
         if digits.len() != 2 * Self::BYTES {
             return Err(CookieError::Malformed);
         }
-        for (byte, pair) in cookie.0.bytes_mut().iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, &[high, low]) in cookie.0.bytes_mut().iter_mut().zip(digits.as_chunks().0) {
             let digit = |digit: u8| char::from(digit).to_digit(16).ok_or(CookieError::Malformed);
-            *byte = u8::try_from(digit(pair[0])? << 4 | digit(pair[1])?).expect("two digits are one byte");
+            *byte = u8::try_from(digit(high)? << 4 | digit(low)?).expect("two digits are one byte");
         }
         Ok(cookie)
     }

@@ -119,7 +119,7 @@ impl Encoder {
                 return self.frame(kind, side(id), id.call, None, &body);
             }
             Control::Keys => {
-                let proofs = self.keys.as_ref().map(|keys| keys.proofs()).unwrap_or_default();
+                let proofs = self.keys.as_ref().map_or_default(|keys| keys.proofs());
                 return self.frame(Kind::Keys, Flags::default(), 0, None, &proofs);
             }
             Control::Refuse(id, refusal) => {

@@ -180,13 +180,13 @@ impl Shim {
         };
         let receives = (4 << 20, 8 << 20, 1_024);
         let hello = Hello { node, role: Role::Node, instance, connection, features: 0, receives };
-        postcard::to_allocvec(&hello).unwrap()
+        postcard::to_vec(&hello).unwrap()
     }
 
     /// The same of a node that opens streams.
     pub(crate) fn hello_with_streams(name: &str) -> Vec<u8> {
         let hello: Hello = postcard::from_bytes(&Self::hello(name, 1)).unwrap();
-        postcard::to_allocvec(&Hello { features: 1, ..hello }).unwrap()
+        postcard::to_vec(&Hello { features: 1, ..hello }).unwrap()
     }
 
     /// Makes a session with a node, as the node `name`. It is up at both ends.
@@ -226,7 +226,7 @@ impl Shim {
 
     /// Confirms a session: the node's answer.
     pub(crate) async fn finish(&mut self) -> Option<Vec<u8>> {
-        let finish = postcard::to_allocvec(&(*b"FINISH", Vec::<u64>::new())).unwrap();
+        let finish = postcard::to_vec(&(*b"FINISH", Vec::<u64>::new())).unwrap();
         self.record(&finish).await;
         self.next_record().await
     }

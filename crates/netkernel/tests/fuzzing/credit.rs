@@ -12,7 +12,7 @@ use crate::proto::due::{Due, Grants};
 /// may send again.
 pub fn credit(data: &[u8]) {
     let mut ends = Ends::default();
-    for event in data.chunks_exact(3) {
+    for event in data.as_chunks::<3>().0 {
         let server = usize::from(event[1]) % SERVERS;
         match event[0] % 8 {
             0..3 => ends.send(server, SIZES[usize::from(event[2]) % SIZES.len()], usize::from(event[1]) * 8),

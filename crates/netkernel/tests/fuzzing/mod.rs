@@ -105,7 +105,7 @@ pub fn control(data: &[u8]) {
 /// Parts of messages in any order, five bytes each: never more bytes are held than arrived, nor than the limit.
 pub fn reassembly(data: &[u8]) {
     let mut parts = Reassembly::new(64, 128);
-    for step in data.chunks_exact(5) {
+    for step in data.as_chunks::<5>().0 {
         let key = PartialKey { reply: step[1] & 1 == 1, id: u64::from(step[1] >> 5) };
         let body = vec![step[4]; usize::from(step[2] & 0x3f)];
         match step[0] % 4 {

@@ -12,7 +12,7 @@ use crate::proto::pace::{Pace, is_milestone};
 pub fn pace(data: &[u8]) {
     let Some((first, events)) = data.split_first() else { return };
     let mut sender = Sender::default();
-    for event in events.chunks_exact(3) {
+    for event in events.as_chunks::<3>().0 {
         sender.event(event[0], usize::from(event[1]), usize::from(event[2]));
         sender.check();
     }

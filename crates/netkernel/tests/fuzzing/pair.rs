@@ -38,7 +38,7 @@ fn history(data: &[u8], rule: Rule) -> Duration {
     };
     let mut world = World::new(way, firewall, u64::from(*setting), rule);
     world.ends.iter_mut().for_each(End::connect);
-    for event in events.chunks_exact(3) {
+    for event in events.as_chunks::<3>().0 {
         let after = (1 << (event[2] % 14)) - 1 + u64::from(event[2] / 14);
         world.run_for(Duration::from_millis(after));
         world.event(event[0], usize::from(event[1]));

@@ -12,7 +12,7 @@ use netcore::internal::{Part, Signal, Stream, decode_reason, encode_reason};
 /// At last both read and write on: then nothing waits for ever.
 pub fn stream(data: &[u8]) {
     let mut ends = [End::new(Stream::of_callee()), End::new(Stream::of_caller())];
-    for event in data.chunks_exact(2) {
+    for event in data.as_chunks::<2>().0 {
         let end = usize::from(event[0] & 1);
         let bytes = usize::from(event[1]) * 300;
         match (event[0] >> 1) % 8 {
@@ -53,7 +53,7 @@ pub fn hostile_stream(data: &[u8]) {
     let reason = decode_reason(data);
     assert_eq!(decode_reason(&encode_reason(&reason)), reason);
     for mut stream in [Stream::of_callee(), Stream::of_caller()] {
-        for frame in data.chunks_exact(2) {
+        for frame in data.as_chunks::<2>().0 {
             let bytes = usize::from(frame[1]) * 254;
             match frame[0] % 8 {
                 0..4 => stream.came(vec![0; bytes].into(), frame[0] >= 0xf8),

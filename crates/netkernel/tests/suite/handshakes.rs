@@ -50,7 +50,7 @@ impl Listener for Failing {
         let asked = self.0.asked.fetch_add(1, Ordering::Relaxed);
         assert!(asked < 1_000_000, "it is asked without end");
         let fails = |left: u32| left.checked_sub(1);
-        if self.0.failures.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fails).is_ok() {
+        if self.0.failures.try_update(Ordering::Relaxed, Ordering::Relaxed, fails).is_ok() {
             return Box::pin(std::future::ready(Err(self.0.error.into())));
         }
         self.1.accept()

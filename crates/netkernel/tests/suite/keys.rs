@@ -35,7 +35,7 @@ async fn node_of(network: &MemoryNetwork, name: &str, numbers: &[u32]) -> TestNo
 /// The keys that a node has in common with a peer.
 fn common(node: &TestNode, with: &str) -> Vec<KeyName> {
     let peers = node.kernel.peers();
-    peers.into_iter().find(|peer| peer.id == id(with)).map(|peer| peer.keys).unwrap_or_default()
+    peers.into_iter().find(|peer| peer.id == id(with)).map_or_default(|peer| peer.keys)
 }
 
 #[tokio::test(start_paused = true)]

@@ -37,7 +37,7 @@ async fn session(network: &MemoryNetwork, with: &TestNode, hello: Vec<u8>) -> (S
 /// A handshake whose FINISH names a session as lost, and the first byte of the answer.
 async fn after_loss(network: &MemoryNetwork, with: &TestNode, hello: Vec<u8>, lost: u64) -> (Shim, u8) {
     let mut shim = Shim::unconfirmed(network, with, "host", hello).await;
-    shim.record(&postcard::to_allocvec(&(*b"FINISH", vec![lost])).unwrap()).await;
+    shim.record(&postcard::to_vec(&(*b"FINISH", vec![lost])).unwrap()).await;
     let answer = shim.next_record().await.expect("an answer")[0];
     if answer == READY {
         shim.is_heard().await;

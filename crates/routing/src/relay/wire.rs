@@ -59,7 +59,7 @@ impl Names {
 
 impl Hop {
     pub fn encode(&self, body: &[u8]) -> Bytes {
-        let header = postcard::to_extend(self, Vec::new()).expect("a header has only names and numbers");
+        let header = postcard::to_vec(self).expect("a header has only names and numbers");
         [&header, body].concat().into()
     }
 

@@ -230,9 +230,8 @@ impl StateMachine for Machine {
         let mut current = locked(&self.rows.0);
         if let Payload::Command(command) = &entry.payload {
             // After a failure nothing is stored or acknowledged, so the gap that this leaves is never seen.
-            let writes = postcard::from_bytes::<Vec<(&[u8], Option<&[u8]>)>>(command).map_err(|error| {
-                self.disk.health.fail(format_args!("an entry of the log is damaged: {error}"))
-            });
+            let writes = postcard::from_bytes::<Vec<(&[u8], Option<&[u8]>)>>(command)
+                .map_err(|_| self.disk.health.fail(format_args!("an entry of the log is damaged")));
             // The log keeps the entry until the next checkpoint anyway, so the rows are slices of it.
             let (Current { view, changes, pins, .. }, mut pinned) = (&mut *current, Vec::new());
             for (row, value) in writes.unwrap_or_default() {

@@ -75,7 +75,7 @@ fn record(world: &World, info: &PanicHookInfo<'_>) {
     let payload = info.payload();
     let text = payload.downcast_ref::<String>().map(String::as_str);
     let message = text.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("no message").to_owned();
-    let location = info.location().map(ToString::to_string).unwrap_or_default();
+    let location = info.location().map_or_default(ToString::to_string);
     FIRST_PANIC.with_borrow_mut(|first| {
         first.get_or_insert(Panic { location, message });
     });

@@ -22,8 +22,12 @@ pub(super) fn read(file: &[u8], owner: u64, epoch: u64) -> Result<Contents, &'st
         }
     }
     // A record whose first block reads as zeros still has its other blocks, or its end mark.
-    let is_unused =
-        file.chunks_exact(BLOCK_BYTES).skip(end / BLOCK_BYTES).all(|block| block == [0; BLOCK_BYTES]);
+    let is_unused = file
+        .as_chunks::<BLOCK_BYTES>()
+        .0
+        .iter()
+        .skip(end / BLOCK_BYTES)
+        .all(|block| *block == [0; BLOCK_BYTES]);
     Ok(Contents { records, is_in_doubt: !is_unused && parse(file, end, owner).is_none() })
 }
 

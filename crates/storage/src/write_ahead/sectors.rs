@@ -12,7 +12,7 @@ pub(super) fn encode(header: Header, record: &[u8], owner: u64) -> Vec<u8> {
     let (mut bytes, mut parts) =
         (vec![0; sectors_for(record.len()) * SECTOR_BYTES], record.chunks(PART_BYTES));
     let (encoded, offsets) = (header.encode(), (header.offset..).step_by(SECTOR_BYTES));
-    for (sector, offset) in bytes.chunks_exact_mut(SECTOR_BYTES).zip(offsets) {
+    for (sector, offset) in bytes.as_chunks_mut::<SECTOR_BYTES>().0.iter_mut().zip(offsets) {
         let part = parts.next().unwrap_or_default();
         sector[..HEADER_BYTES].copy_from_slice(encoded.as_flattened());
         sector[HEADER_BYTES..][..part.len()].copy_from_slice(part);

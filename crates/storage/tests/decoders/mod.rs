@@ -51,7 +51,7 @@ pub(crate) fn first_layout(epoch: u64, records: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn damage(file: &mut Vec<u8>, (kind, at, byte): (u8, usize, u8)) {
-    match (kind, file.chunks_exact_mut(512).nth(at)) {
+    match (kind, file.as_chunks_mut::<512>().0.get_mut(at)) {
         (FLIP, _) => file.get_mut(at).into_iter().for_each(|old| *old ^= byte),
         (FILL, Some(sector)) => sector.fill(byte),
         (FORGE, Some(sector)) => {

@@ -123,8 +123,7 @@ impl Observed {
             }
         }
         for (id, accounts) in &entered {
-            let mut wanted =
-                self.transfers.get(id).map(|transfer| transfer.accounts.clone()).unwrap_or_default();
+            let mut wanted = self.transfers.get(id).map_or_default(|transfer| transfer.accounts.clone());
             wanted.sort_unstable();
             require(*accounts == wanted, "a transaction is there once and wholly, or not at all")?;
         }

@@ -96,7 +96,7 @@ async fn await_refusal(world: &World, stage: &Stage, node: &str) -> sim::Result 
     let deadline = world.elapsed() + HEALING;
     loop {
         let status = stage.nodes.on(node, |store| async move { store.status() }).await?;
-        let problems = status.map(|status| status.problems).unwrap_or_default();
+        let problems = status.map_or_default(|status| status.problems);
         if problems.iter().any(|problem| matches!(problem, Problem::Refused { .. })) {
             return Ok(());
         } else if world.elapsed() >= deadline {

@@ -62,7 +62,7 @@ fn overwrite_register(value: u8) -> sim::Result {
     stack.with_changes(folder.create(1), [(row.key(), Some(&state[..]))])?;
     folder.sync()?;
     ids.insert(0, 1);
-    lists.insert(table, &postcard::to_allocvec(&(ids, unmerged_since_ms))?[..])?;
+    lists.insert(table, &postcard::to_vec(&(ids, unmerged_since_ms))?[..])?;
     drop(lists);
     Ok(write.commit()?)
 }

@@ -44,11 +44,11 @@ impl Record {
             Written { dot: *dot, expires_ms: *expires_ms, order: *order, bytes }
         });
         let parts = (beyond, siblings.fence, written.collect::<Vec<_>>());
-        let mut bytes = postcard::to_allocvec(&parts).expect("plain data can be written");
+        let mut bytes = postcard::to_vec(&parts).expect("plain data can be written");
         let signatures = siblings.values.iter().map(|sibling| &sibling.value.signature);
         if signatures.clone().any(|signature| !signature.is_empty()) {
-            bytes =
-                postcard::to_extend(&Vec::from_iter(signatures), bytes).expect("plain data can be written");
+            bytes = postcard::serialize_with_flavor(&Vec::from_iter(signatures), bytes)
+                .expect("plain data can be written");
         }
         // A copy of the exact size, because the record stays in memory.
         Self(Bytes::copy_from_slice(&bytes))
@@ -130,7 +130,7 @@ impl Head {
     /// The format, the head, and a checksum of both.
     pub(super) fn to_bytes(&self) -> Bytes {
         let parts = (self.id, self.is_behind, Dots(self.seen.clone()), self.sum, self.holding);
-        let written = postcard::to_allocvec(&parts).expect("plain data can be written");
+        let written = postcard::to_vec(&parts).expect("plain data can be written");
         let mut bytes = BytesMut::with_capacity(1 + written.len() + size_of::<u64>());
         bytes.put_u8(FORMAT);
         bytes.put_slice(&written);

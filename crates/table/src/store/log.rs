@@ -86,5 +86,5 @@ impl Logged {
 
 /// Encodes a batch for the log.
 pub(super) fn written(batch: &Batch) -> Vec<u8> {
-    postcard::to_allocvec(&(&batch.dropped, &batch.entries)).expect("plain data, and a growing buffer")
+    postcard::to_vec(&(&batch.dropped, &batch.entries)).expect("plain data, and a growing buffer")
 }

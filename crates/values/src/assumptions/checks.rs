@@ -145,7 +145,7 @@ fn has_only(key: &str) -> impl Fn((BTreeMap<String, IgnoredAny>, cbor::Ignored))
 }
 
 fn postcard_rejects_untyped_reads() -> bool {
-    matches!(postcard::from_bytes::<Compound>(&[0]), Err(postcard::Error::WontImplement))
+    postcard::from_bytes::<Compound>(&[0]).is_err_and(|error| crate::body::needs_names(&error))
 }
 
 #[cfg(feature = "json")]

@@ -4,7 +4,6 @@
 
 use std::cell::Cell;
 
-use postcard::ser_flavors::Flavor;
 use serde::ser::{self, Serialize, Serializer};
 
 use crate::assumptions;
@@ -58,8 +57,8 @@ type Name = &'static str;
 
 impl<'a> Writer<'a> {
     #[inline]
-    fn postcard(&mut self) -> postcard::Serializer<Appending<'_>> {
-        postcard::Serializer { output: Appending(self.bytes) }
+    fn postcard(&mut self) -> postcard::Serializer<&mut Vec<u8>> {
+        postcard::Serializer::from_flavor(self.bytes)
     }
 
     #[inline]
@@ -325,29 +324,6 @@ fields! {
     SerializeStructVariant: serialize_field(name);
 }
 
-/// Appends whole slices, where postcard's own flavour of a growing buffer goes byte by byte.
-struct Appending<'a>(&'a mut Vec<u8>);
-
-impl Flavor for Appending<'_> {
-    type Output = ();
-
-    #[inline]
-    fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(data);
-        Ok(())
-    }
-
-    #[inline]
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
-        self.0.push(data);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
-    }
-}
-
 /// The seeds of shapes.
 const UNIT: u64 = 1;
 const VARIANT: u64 = 2;
@@ -389,7 +365,7 @@ mod tests {
             let (letter, long, float, text, list) = fields;
             let parts = [Part::Unit, Part::Newtype(letter), Part::Tuple(long, float), Part::Struct { text, list }];
             let value = (scalars, map, parts, address, vec![7_u8; 300], format_args!("{long}"));
-            prop_assert_eq!(written(&value, true).0, postcard::to_allocvec(&value).unwrap());
+            prop_assert_eq!(written(&value, true).0, postcard::to_vec(&value).unwrap());
         }
     }
 

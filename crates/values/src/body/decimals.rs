@@ -1,8 +1,12 @@
 //! Notices when a `Decimal` rounds a text in postcard. With `serde-str` it has the signature of a `String`, so no type differs.
 
+use std::convert::Infallible;
+
+use postcard::UnexpectedEnd;
 use postcard::de_flavors::{Flavor, Slice};
 use serde::de::DeserializeOwned;
 
+use super::PostcardError;
 use crate::cbor::{self, Error};
 use crate::erased::BodySlot;
 
@@ -14,7 +18,7 @@ pub(crate) struct Remainder {
 }
 
 #[inline]
-pub(crate) fn take<T: DeserializeOwned>(bytes: &[u8]) -> postcard::Result<(T, Remainder)> {
+pub(crate) fn take<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Remainder), PostcardError> {
     let mut deserializer =
         postcard::Deserializer::from_flavor(Counting { slice: Slice::new(bytes), long_decimals: 0 });
     let value = T::deserialize(&mut deserializer)?;
@@ -40,10 +44,11 @@ struct Counting<'de> {
 
 impl<'de> Flavor<'de> for Counting<'de> {
     type Remainder = Remainder;
-    type Source = &'de [u8];
+    type PopError = UnexpectedEnd;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn pop(&mut self) -> postcard::Result<u8> {
+    fn pop(&mut self) -> Result<u8, UnexpectedEnd> {
         self.slice.pop()
     }
 
@@ -53,7 +58,7 @@ impl<'de> Flavor<'de> for Counting<'de> {
     }
 
     #[inline]
-    fn try_take_n(&mut self, count: usize) -> postcard::Result<&'de [u8]> {
+    fn try_take_n(&mut self, count: usize) -> Result<&'de [u8], UnexpectedEnd> {
         let bytes = self.slice.try_take_n(count)?;
         if bytes.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'_' | b'e' | b'E')) {
             self.long_decimals += usize::from(str::from_utf8(bytes).is_ok_and(cbor::is_long_decimal));
@@ -62,7 +67,7 @@ impl<'de> Flavor<'de> for Counting<'de> {
     }
 
     #[inline]
-    fn finalize(self) -> postcard::Result<Remainder> {
+    fn finalize(self) -> Result<Remainder, Infallible> {
         Ok(Remainder { bytes: self.slice.finalize()?.len(), long_decimals: self.long_decimals })
     }
 }

@@ -34,10 +34,33 @@ pub trait Scope {
     fn enter(&self, decode: &mut dyn FnMut());
 }
 
+pub(crate) type PostcardError =
+    postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>;
+
+/// Whether the type has asked for what only an encoding with names has.
+pub(crate) fn needs_names(error: &PostcardError) -> bool {
+    matches!(
+        error,
+        PostcardError::UnsupportedDeserAny
+            | PostcardError::UnsupportedDeserIdent
+            | PostcardError::UnsupportedDeserIgnoredAny
+    )
+}
+
+/// postcard shows only the name of its variant.
+fn explained(error: &PostcardError) -> &'static str {
+    match error {
+        PostcardError::Decode(postcard::DecodeError::Pop(_)) => "it ends too early",
+        PostcardError::Custom(_) => "its type rejects it",
+        _ if needs_names(error) => "its type needs field names",
+        _ => "it does not fit its type",
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Undecoded {
-    #[error(transparent)]
-    Postcard(#[from] postcard::Error),
+    #[error("{}", explained(.0))]
+    Postcard(#[from] PostcardError),
     #[error("{0} bytes are left over")]
     Surplus(usize),
     #[error(transparent)]
@@ -373,7 +396,7 @@ fn choose(compact: &[u8], value: &mut Outgoing<'_>, written: Written) -> Choice 
         return Choice::Compact;
     }
     if written.needs_names
-        || matches!(in_postcard, Some(Err(Undecoded::Postcard(postcard::Error::WontImplement))))
+        || matches!(&in_postcard, Some(Err(Undecoded::Postcard(error))) if needs_names(error))
     {
         return match value.check_names(&named) {
             Ok(ignored) if ignored.has_untagged || ignored.has_recovered => Choice::Named(named),
@@ -389,7 +412,7 @@ fn choose(compact: &[u8], value: &mut Outgoing<'_>, written: Written) -> Choice 
         (Some(Ok(read)), Err(_)) if read.written.shape == written.shape && value.symmetry().is_complete() => {
             Choice::Tidied
         }
-        (Some(Err(Undecoded::Postcard(postcard::Error::SerdeDeCustom))), Err(error)) => {
+        (Some(Err(Undecoded::Postcard(PostcardError::Custom(_)))), Err(error)) => {
             Choice::Unreadable(error.to_string(), None)
         }
         (_, Err(error)) => Choice::Unreadable(error.to_string(), Some(named)),

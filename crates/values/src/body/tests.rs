@@ -19,7 +19,7 @@ fn travels<T: Serialize + DeserializeOwned + PartialEq + Debug + 'static>(value:
     assert_eq!((&first, &cached), (&stored, &stored), "{value:?}");
     assert_eq!(&decode_whole::<T>(&stored).unwrap(), value);
     let is_named = in_body(&stored).is_some();
-    assert!(is_named || stored == postcard::to_allocvec(value).unwrap());
+    assert!(is_named || stored == postcard::to_vec(value).unwrap());
     is_named
 }
 

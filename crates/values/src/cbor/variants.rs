@@ -26,7 +26,7 @@ impl Variants {
         let walked = value.each_part(&mut |part| {
             counts.entry((part.place, part.kind)).or_insert((0, part.type_name)).0 += 1;
         });
-        Self(walked.map(|()| counts).unwrap_or_default())
+        Self(walked.map_or_default(|()| counts))
     }
 
     /// # Errors
@@ -140,8 +140,7 @@ pub(crate) struct Symmetry {
 impl Symmetry {
     /// `target` has the type of `value`, and keeps what it has.
     pub(crate) fn of(value: &dyn Inspectable, target: &mut dyn Target) -> Self {
-        let expected =
-            unsorted(value, Form::Compact).map(|cbor| decode::expected(&cbor, target)).unwrap_or_default();
+        let expected = unsorted(value, Form::Compact).map_or_default(|cbor| decode::expected(&cbor, target));
         let mut integers = expected.integers.into_iter();
         let mut has_same_integers = true;
         let walked = value.each_part(&mut |part| {

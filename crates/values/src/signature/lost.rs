@@ -22,7 +22,7 @@ pub(super) fn dropped_field(
     let with_values = || sent_fields.iter().filter(|field| sent[field.value.start] != NULL);
     if ignored.with_value.is_some() {
         // A type may write a field that it does not read, such as the tag of a struct.
-        let unread = rewrite(own).map(|(_, ignored)| ignored.fields).unwrap_or_default();
+        let unread = rewrite(own).map_or_default(|(_, ignored)| ignored.fields);
         let is_unknown =
             |field: &&Field<'_>| ignored.fields.contains(field.name) && !unread.contains(field.name);
         if let Some(field) = with_values().find(is_unknown) {

@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn decimals_and_times_are_told_from_other_texts() {
         fn assert_is<T: DeserializeOwned>(expected: &Structure) {
-            assert_eq!(Structure::of::<T>(), *expected, "{}", std::any::type_name::<T>());
+            assert_eq!(Structure::of::<T>(), *expected, "{}", type_name::<T>());
         }
         assert_is::<rust_decimal::Decimal>(&Structure::Decimal);
         assert_is::<uuid::Uuid>(&Structure::Text);

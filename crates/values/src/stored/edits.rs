@@ -204,7 +204,7 @@ impl Walk {
             (_, Structure::Option(new)) => self.compare(stored, new, reading),
             (old, new) if fits(old, new, reading) => {}
             (old, new) => {
-                self.note(Change::Retyped { from: Shown(old).to_string(), to: Shown(new).to_string() })
+                self.note(Change::Retyped { from: Shown(old).to_string(), to: Shown(new).to_string() });
             }
         }
     }
@@ -321,7 +321,7 @@ pub fn visit<'a>(of: &'a Structure, value: &Tree, look: &mut dyn FnMut(&'a Struc
             elements.iter().zip(items).for_each(|(of, item)| visit(of, item, look));
         }
         (Structure::Map(_, of), Tree::Map(entries)) => {
-            entries.iter().for_each(|(_, item)| visit(of, item, look))
+            entries.iter().for_each(|(_, item)| visit(of, item, look));
         }
         (Structure::Struct(members) | Structure::Enum(members), Tree::Map(entries)) => {
             for (name, item) in entries {
@@ -350,7 +350,6 @@ pub fn unknown_fields(of: &Structure, value: &Tree) -> Vec<(String, bool)> {
 pub fn add_leftovers(of: &mut Structure, earlier: &Structure) {
     use Structure::{Closed, Enum, List, Log, Map, Rows, Struct, Tuple};
     match (of, earlier.opened()) {
-        (Closed(of), _) => add_leftovers(of, earlier),
         (Struct(members), Struct(old)) | (Enum(members), Enum(old)) => {
             let is_struct = matches!(earlier.opened(), Struct(_));
             for old in old.iter().filter(|old| old.of != Structure::Ignored) {
@@ -366,9 +365,9 @@ pub fn add_leftovers(of: &mut Structure, earlier: &Structure) {
         | (Log(of), Log(old))
         | (Map(_, of), Map(_, old))
         | (Rows(_, of), Rows(_, old)) => add_leftovers(of, old),
-        (Structure::Option(of), _) => add_leftovers(of, earlier),
+        (Closed(of) | Structure::Option(of), _) => add_leftovers(of, earlier),
         (Tuple(elements), Tuple(old)) => {
-            elements.iter_mut().zip(old).for_each(|(of, old)| add_leftovers(of, old))
+            elements.iter_mut().zip(old).for_each(|(of, old)| add_leftovers(of, old));
         }
         _ => {}
     }

@@ -76,7 +76,7 @@ pub(crate) fn stamped(bytes: &[u8]) {
 pub(crate) fn serde(bytes: &[u8]) {
     fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) {
         if let Ok(value) = postcard::from_bytes::<T>(bytes) {
-            let written = postcard::to_allocvec(&value).expect("memory does not run out");
+            let written = postcard::to_vec(&value).expect("memory does not run out");
             assert_eq!(postcard::from_bytes::<T>(&written).as_ref(), Ok(&value));
         }
     }

@@ -10,7 +10,7 @@ use vclock::{CausalContext, Dot, DotRange, DvvSet, Hlc, Seen, StampedVClock, Tri
 fn round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
     let text = serde_json::to_string(value).expect("encodes");
     assert_eq!(serde_json::from_str::<T>(&text).expect("decodes"), *value, "{text}");
-    let bytes = postcard::to_allocvec(value).expect("encodes");
+    let bytes = postcard::to_vec(value).expect("encodes");
     assert_eq!(postcard::from_bytes::<T>(&bytes).expect("decodes"), *value);
 }
 
@@ -76,7 +76,7 @@ fn entries_that_encoding_never_writes_are_refused_by_position() {
 
 #[test]
 fn a_length_that_nothing_backs_is_refused() {
-    let mut bytes = postcard::to_allocvec(&u64::MAX).unwrap();
+    let mut bytes = postcard::to_vec(&u64::MAX).unwrap();
     bytes.extend([1, 1]);
     assert!(postcard::from_bytes::<VClock<u64>>(&bytes).is_err());
     assert!(postcard::from_bytes::<CausalContext<u64>>(&bytes).is_err());

@@ -38,7 +38,7 @@ impl Step {
             execution: Arc::clone(execution),
             id: id.clone(),
             attempt,
-            activity: record.as_ref().map(|record| record.activity()).unwrap_or_default(),
+            activity: record.as_ref().map_or_default(|record| record.activity()),
             record,
             idempotency_key: OnceLock::new(),
         }

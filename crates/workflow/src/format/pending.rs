@@ -139,7 +139,7 @@ enum SentCall {
 
 impl Attempts {
     pub(crate) fn limits(&self) -> TaskLimits {
-        self.record.as_ref().map(|record| record.limits).unwrap_or_default()
+        self.record.as_ref().map_or_default(|record| record.limits)
     }
 
     pub(crate) fn silent(&self) -> Option<&SilentAttempt> {

@@ -228,7 +228,7 @@ impl<'a> Operation<'a> {
             after: entry.mark.taken.or_else(bound).unwrap_or(0),
             end: place,
             latest: place,
-            scopes: entry.path().map(|path| path.segments).unwrap_or_default(),
+            scopes: entry.path().map_or_default(|path| path.segments),
             sagas: Vec::new(),
             reverses,
             is_undone: false,

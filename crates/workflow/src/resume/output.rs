@@ -40,7 +40,7 @@ impl<'a> Planner<'a> {
             renewed: Distances::new(entries.len(), renewed),
             unrecorded: self.renewed_by_name(),
             choices,
-            inputs: self.facts.ending.map(|ending| ending.inputs.clone()).unwrap_or_default(),
+            inputs: self.facts.ending.map_or_default(|ending| ending.inputs.clone()),
             waived_deadlines: self.waived_deadlines(),
         };
         Plan { rewind, resumed, messages: self.messages, children }

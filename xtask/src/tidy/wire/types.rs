@@ -150,7 +150,7 @@ impl<'a> Types<'a> {
             ("String" | "str", []) => return one("string", vec![]),
             _ => {}
         }
-        let first = path.path.segments.first().map(|segment| segment.ident.to_string()).unwrap_or_default();
+        let first = path.path.segments.first().map_or_default(|segment| segment.ident.to_string());
         let package = self.imports.get(&(at.file, first.clone())).unwrap_or(&first);
         let Some(declared) = self.find(at, package, &last_name)? else {
             return one(&path.to_token_stream().to_string().replace(' ', ""), vec![]);

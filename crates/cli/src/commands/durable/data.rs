@@ -204,7 +204,7 @@ fn rows(page: &RowPage, headings: [&'static str; 2], noun: &str) -> String {
 
 fn paged(items: usize, noun: &str, list: &str, next: Option<&str>) -> String {
     let list = if items == 0 { format!("no {noun}\n") } else { list.to_owned() };
-    list + &next.map(|next| continuation(&format!("more {noun}"), next)).unwrap_or_default()
+    list + &next.map_or_default(|next| continuation(&format!("more {noun}"), next))
 }
 
 /// The option can be pasted into a shell, although the cursor of keys is a key.

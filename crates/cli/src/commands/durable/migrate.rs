@@ -81,7 +81,7 @@ async fn kinds(session: &Session) -> Result<Answer> {
             if kind.is_spawned { "yes".into() } else { Cell::styled("no", NOTE) },
             if kind.has_keys { "yes" } else { "no" }.into(),
             each(&kind.indexes, index).join(", ").into(),
-            counted.as_ref().map(by_version).unwrap_or_default().into(),
+            counted.as_ref().map_or_default(by_version).into(),
             match counted.as_ref().map(|counted| counted.is_current) {
                 Some(true) => "none".into(),
                 Some(false) => Cell::styled("may be stored", NOTE),

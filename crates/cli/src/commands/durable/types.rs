@@ -52,7 +52,7 @@ pub(super) async fn describe(session: &Session, command: &DescribeImport) -> Res
 /// Returns the outcome of each row.
 pub(super) async fn execute(session: &Session, batch: &Batch) -> Result<Vec<Outcome>> {
     let wait_ms = session.timeout_ms().saturating_add(PATIENCE.as_secs() * 1_000);
-    let command = ImportRows { batch: postcard::to_allocvec(batch)?, wait_ms };
+    let command = ImportRows { batch: postcard::to_vec(batch)?, wait_ms };
     let outcomes: Vec<Outcome> =
         postcard::from_bytes(&session.ask_on_within(None, &command, PATIENCE).await?)?;
     ensure!(outcomes.len() == batch.rows.len(), "the node has not answered for every row");

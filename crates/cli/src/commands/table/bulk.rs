@@ -120,7 +120,7 @@ pub(super) async fn load(
         text.extend((skipped > 0).then(|| format!("; skipped {} that {reason}", count(skipped))));
     }
     text.extend(incomplete.iter().map(|Incomplete { line, row, field, reason }| {
-        let field = field.as_ref().map(|field| format!(", field `{field}`,")).unwrap_or_default();
+        let field = field.as_ref().map_or_default(|field| format!(", field `{field}`,"));
         format!("\n{}", brief(&format!("line {line}: the key `{row}`{field} lacks values: {reason}")))
     }));
     Ok(Answer::new(&loaded, text).failing(claimed > 0 || !incomplete.is_empty()))

@@ -33,7 +33,7 @@ pub(super) fn picture(rounds: &Rounds, age: Duration, read_only: bool) -> Value 
         "passed": rounds.passed().len(),
         "silent": survey.silent(),
         "members": members(survey, ring.as_ref()),
-        "parts": ring.map(|ring| parts(survey, &ring)).unwrap_or_default(),
+        "parts": ring.map_or_default(|ring| parts(survey, &ring)),
         "sent": survey.members.values().map(|member| sent(survey, member.said.as_ref())).collect::<Value>(),
         "servers": survey.said().flat_map(|(id, said)| servers(id, said)).collect::<Value>(),
         "data": data(survey),

@@ -204,9 +204,9 @@ impl Parameters<'_> {
         Ok(ResumeChoices {
             from: self.optional("to")?,
             undone: undone.unwrap_or_default(),
-            kept: self.optional("keep")?.as_deref().map(items).unwrap_or_default(),
+            kept: self.optional("keep")?.as_deref().map_or_default(items),
             keeps_all: is_set("keep_all")?,
-            repeated: self.optional("repeat")?.as_deref().map(items).unwrap_or_default(),
+            repeated: self.optional("repeat")?.as_deref().map_or_default(items),
             is_dry_run: is_set("dry_run")?,
         })
     }

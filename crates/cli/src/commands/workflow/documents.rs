@@ -263,7 +263,7 @@ document! {
         /// Up to 100: those with overdue attempts, those on probation, and then by name.
         workers: Vec<Worker> = each(queue.tasks.iter().flat_map(|tasks| &tasks.workers), Worker::new),
         /// The workers and machines that get no tasks.
-        excluded: Vec<String> = queue.tasks.as_ref().map(|tasks| tasks.excluded.clone()).unwrap_or_default(),
+        excluded: Vec<String> = queue.tasks.as_ref().map_or_default(|tasks| tasks.excluded.clone()),
     }
 
     struct Worker(worker: &WorkerInfo) {

@@ -35,7 +35,7 @@ pub(super) async fn run(
         while tail.has_more().await? {
             tail.print_next(POLL_MS, shown).await?;
         }
-        let reason = run.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let reason = run.reason.as_ref().map_or_default(|reason| format!(": {reason}"));
         notes.show(format!("the run has ended, as {}{reason}", status(&run)));
         Ok(())
     })

@@ -21,7 +21,7 @@ pub(super) fn text(page: &RunPage, columns: usize) -> String {
     }
     let mut table = Table::new(["kind", "key", "status", ">age", "label"]);
     for run in &page.runs {
-        let age = run.started_ms.map(|started_ms| between(started_ms, page.now_ms)).unwrap_or_default();
+        let age = run.started_ms.map_or_default(|started_ms| between(started_ms, page.now_ms));
         table.whole_row([
             run.kind.as_str().into(),
             run.key.as_str().into(),
@@ -68,8 +68,7 @@ pub(super) fn why(run: &RunInfo, now_ms: u64) -> String {
         return Vec::from_iter(schedule.line.clone().into_iter().chain(next)).join(", ");
     }
     if let Some(failing) = run.pending.iter().filter(|one| one.failures > 0).max_by_key(|one| one.failures) {
-        let next =
-            failing.due_ms.map(|due_ms| format!(", next in {}", between(now_ms, due_ms))).unwrap_or_default();
+        let next = failing.due_ms.map_or_default(|due_ms| format!(", next in {}", between(now_ms, due_ms)));
         let (times, error) = (counted(failing.failures.into(), "time"), failing.last_error.as_deref());
         return format!("`{}` failed {times}{next}: {}", failing.name, error.unwrap_or_default());
     }

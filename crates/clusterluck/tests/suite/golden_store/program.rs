@@ -30,7 +30,7 @@ impl Shop {
             move |batch| std::future::ready(provider.export(name, batch))
         };
         let sales = Stream::new().consumer(CURRENT, consumer(CURRENT)).consumer(STALLED, consumer(STALLED));
-        clusterluck::durable::names::EventStream::named("sales").declare(cluster.durable_service(), sales)?;
+        durable::names::EventStream::named("sales").declare(cluster.durable_service(), sales)?;
         let kind = durable::Kind::new(|_: &str| Customer::default())
             .index("debt", |customer: &Customer| (customer.cents < 0).then_some(customer.cents));
         let customers = serve(&cluster, "customers", kind)?;

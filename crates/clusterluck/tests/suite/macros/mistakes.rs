@@ -8,6 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use testkit::Artifacts;
+
 /// The compiler's errors by line.
 fn compile(library: &Path, program: &Path) -> BTreeMap<usize, String> {
     let out = tempfile::tempdir().unwrap();
@@ -20,7 +22,7 @@ fn compile(library: &Path, program: &Path) -> BTreeMap<usize, String> {
             "--cap-lints=allow",
         ])
         .arg(format!("--extern=clusterluck={}", library.display()))
-        .arg(format!("-Ldependency={}", library.parent().unwrap().display()))
+        .args(Artifacts::of_this_test().search_paths())
         .arg(format!("--out-dir={}", out.path().display()))
         .arg(program)
         .output()
@@ -34,15 +36,10 @@ fn compile(library: &Path, program: &Path) -> BTreeMap<usize, String> {
     errors
 }
 
-/// The newest build of the library beside this test that compiles a correct program.
+/// The newest build of the library that compiles a correct program.
 fn library(correct: &Path) -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    let files = fs::read_dir(test.parent().unwrap()).unwrap().map(|entry| entry.unwrap().path());
-    let is_ours = |name: &str| name.starts_with("libclusterluck-") && name.ends_with(".rlib");
-    let mut builds: Vec<_> =
-        files.filter(|path| is_ours(path.file_name().unwrap().to_str().unwrap())).collect();
-    builds.sort_by_key(|path| path.metadata().unwrap().modified().unwrap());
-    builds.into_iter().rfind(|build| compile(build, correct).is_empty()).expect("a correct program compiles")
+    let builds = Artifacts::of_this_test().libraries("clusterluck");
+    builds.into_iter().find(|build| compile(build, correct).is_empty()).expect("a correct program compiles")
 }
 
 #[test]

@@ -81,7 +81,7 @@ impl Header {
     /// Like [`all_in`](Self::all_in), from its bytes.
     pub(crate) fn all_of(state: &Tagged) -> Vec<(String, Self)> {
         let tree = Self::may_be_in(&state.body).then(|| encoding::tree_of(state)).flatten();
-        tree.map(|tree| Self::all_in(&tree)).unwrap_or_default()
+        tree.map_or_default(|tree| Self::all_in(&tree))
     }
 
     /// The collections of a stored state, each with the dotted path of its field.

@@ -150,9 +150,7 @@ pub(crate) fn parse_failing(row: &Bytes) -> Option<Bytes> {
 /// Adds the writes that create, replace or delete an item, and its place in the index.
 pub(crate) fn reschedule(writes: &mut Vec<Write>, row: Bytes, old_ms: Option<u64>, new: Option<&Scheduled>) {
     writes.extend(old_ms.map(|old_ms| (due(old_ms, &row), None)));
-    writes.extend(
-        new.map(|new| (due(new.due_ms, &row), Some(new.set_ms.as_ref().map(encode).unwrap_or_default()))),
-    );
+    writes.extend(new.map(|new| (due(new.due_ms, &row), Some(new.set_ms.as_ref().map_or_default(encode)))));
     if old_ms.is_some() || new.is_some() {
         writes.push((row, new.map(encode)));
     }

@@ -209,7 +209,7 @@ impl Machine {
         }
         if let Some(token) = meet.token {
             let own = self.roster.get(&self.settings.id);
-            let facts = own.map(|entry| entry.record().facts().collect()).unwrap_or_default();
+            let facts = own.map_or_default(|entry| entry.record().facts().collect());
             let result = result.map(|()| self.spreading.propagation.begin(facts));
             self.out.complete(token, Outcome::Meet(result));
         }

@@ -67,8 +67,7 @@ impl Floor {
     /// Whether it fits a frame beside others.
     pub(crate) fn is_bearable(&self) -> bool {
         self.is_within_limits()
-            && postcard::experimental::serialized_size(self)
-                .is_ok_and(|bytes| bytes <= super::record::RECORD_BYTES_MAX)
+            && postcard::serialized_size(self).is_ok_and(|bytes| bytes <= super::record::RECORD_BYTES_MAX)
     }
 
     /// Whether every field is within its limit.

@@ -390,5 +390,5 @@ pub(crate) enum Unmerged {
 
 fn own_hash(entry: &Entry) -> Hash {
     let age = entry.own_age().filter(|_| entry.membership().is_some());
-    age.map(|age| Hash::of(&(&entry.record().id, age))).unwrap_or_default()
+    age.map_or_default(|age| Hash::of(&(&entry.record().id, age)))
 }

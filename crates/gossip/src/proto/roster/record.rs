@@ -191,7 +191,7 @@ impl Record {
     /// Whether it fits a frame beside others, with all of its concurrent versions.
     pub(crate) fn is_bearable(&self) -> bool {
         self.is_within_limits()
-            && postcard::experimental::serialized_size(self).is_ok_and(|bytes| bytes <= RECORD_BYTES_MAX)
+            && postcard::serialized_size(self).is_ok_and(|bytes| bytes <= RECORD_BYTES_MAX)
     }
 }
 

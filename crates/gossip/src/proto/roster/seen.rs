@@ -158,7 +158,7 @@ pub struct Hash([u8; 16]);
 
 impl Hash {
     pub(crate) fn of(value: &impl Serialize) -> Self {
-        let value = postcard::to_allocvec(value).expect("the types hashed here always serialise");
+        let value = postcard::to_vec(value).expect("the types hashed here always serialise");
         let mut bytes = [0; 16];
         bytes.copy_from_slice(&blake3::hash(&value).as_bytes()[..16]);
         Self(bytes)

@@ -1,6 +1,6 @@
 //! Limits on the size of the roster.
 
-use postcard::experimental::serialized_size;
+use postcard::serialized_size;
 
 use crate::message::{Delta, Message, Snapshot};
 use crate::proto::ports::Now;

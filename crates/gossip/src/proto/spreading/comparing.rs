@@ -204,7 +204,7 @@ impl Room {
     /// As many of these as fit.
     fn fit<'a, T: Clone + Serialize + 'a>(&mut self, items: impl Iterator<Item = &'a T>) -> Vec<T> {
         let fits = |item: &&T| {
-            let size = postcard::experimental::serialized_size(*item).unwrap_or(usize::MAX);
+            let size = postcard::serialized_size(*item).unwrap_or(usize::MAX);
             self.is_full |= size > self.bytes;
             self.bytes = self.bytes.saturating_sub(size);
             !self.is_full

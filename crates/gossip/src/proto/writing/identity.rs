@@ -76,7 +76,7 @@ impl Identity {
     /// Restores what the stored roster records about earlier incarnations.
     pub(crate) fn resume(&mut self, roster: &Roster, id: &NodeId) {
         // Some members may have missed the previous incarnation's retirements.
-        self.ended = roster.get(id).map(Entry::ended).unwrap_or_default().to_vec();
+        self.ended = roster.get(id).map_or_default(Entry::ended).to_vec();
         for (_, entry) in roster.iter() {
             entry.versions().values().for_each(|version| self.stamps.observe(version.stamp));
         }

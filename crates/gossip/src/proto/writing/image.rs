@@ -57,7 +57,7 @@ impl Image {
         let records = self.entries.iter().map(|entry| entry.record()).collect();
         let incarnation = *incarnation;
         let encoded = Encoded { id, address, affiliation, incarnation, context, records, floors, retired };
-        let bytes = postcard::to_extend(&encoded, vec![VERSION]);
+        let bytes = postcard::serialize_with_flavor(&encoded, vec![VERSION]);
         bytes.expect("the types of an image always serialise, and a vector takes every byte")
     }
 

@@ -163,6 +163,6 @@ fn a_full_state_fits_into_one_message() {
         }
     }
     assert!(request > 30_000, "{request}");
-    let bytes = postcard::to_allocvec(&table.state).unwrap().len();
+    let bytes = postcard::to_vec(&table.state).unwrap().len();
     assert!(bytes <= BYTES_MAX, "{bytes}");
 }

@@ -182,7 +182,7 @@ async fn answer(id: u64, call: Call, queue: mpsc::Sender<Frame>) {
 }
 
 async fn write_frame(pipe: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<()> {
-    let bytes = postcard::to_allocvec(frame).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(frame).map_err(io::Error::other)?;
     pipe.write_u32(u32::try_from(bytes.len()).map_err(io::Error::other)?).await?;
     pipe.write_all(&bytes).await?;
     pipe.flush().await

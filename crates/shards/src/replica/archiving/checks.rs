@@ -2,7 +2,6 @@
 //!
 //! The checks run beside the uploads. A wrong verdict costs an image, and never a gap.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use netkernel::host::{self, Limit};
@@ -12,7 +11,7 @@ use super::{Cursor, IDLE_PERIOD, PAUSE_MAX, Uploader};
 use crate::archive::ArchiveError;
 use crate::archive::layout::{Image, Object};
 
-pub(super) async fn run(uploader: Uploader<'_>, cursor: &Cursor<'_>) -> Infallible {
+pub(super) async fn run(uploader: Uploader<'_>, cursor: &Cursor<'_>) -> ! {
     // One small request finds an archive that was emptied or replaced.
     let has_image =
         |image| async move { uploader.archive.has(&uploader.group.name(Object::Image(image))).await };
@@ -29,7 +28,7 @@ async fn repeat<F: Future<Output = Result<bool, ArchiveError>>>(
     cursor: &Cursor<'_>,
     period: Duration,
     is_whole: impl Fn(Image) -> F,
-) -> Infallible {
+) -> ! {
     let shard = uploader.shard.number;
     loop {
         let mut pause = PAUSE_MAX;

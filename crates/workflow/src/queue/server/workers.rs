@@ -276,7 +276,7 @@ impl Workers {
 }
 
 fn offer(Claimant { ticket, run, operation, .. }: Claimant) -> Offer {
-    let run = run.key().map(ToString::to_string).unwrap_or_default();
+    let run = run.key().map_or_default(ToString::to_string);
     Offer { ticket, run, operation: operation.unwrap_or_default() }
 }
 

@@ -31,7 +31,7 @@ impl Waiters {
     /// Each reply is stored in this turn, as its call's receipt. If those would not fit, the callers ask again.
     pub(super) fn end(&mut self, outcome: &Recorded) {
         let bytes = outcome.as_ref().map_or_else(|failure| failure.message().len(), Payload::len);
-        self.answer(Some(outcome).filter(|_| bytes * self.replies.len() <= payload::BYTES_MAX / 2));
+        self.answer((bytes * self.replies.len() <= payload::BYTES_MAX / 2).then_some(outcome));
     }
 
     /// With `None` they ask again.

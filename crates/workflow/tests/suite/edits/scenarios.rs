@@ -43,8 +43,8 @@ impl Scenario {
     /// An edit of the first table.
     pub(super) fn of_pair(edit: &'static str, written: Type, read: Type) -> Self {
         let promise = match edit {
-            "widen an integer" | "`f32` to `f64`" | "reorder fields" | "add an `Option`" => Promise::Keeps,
-            "reorder variants" | "add a variant" => Promise::Keeps,
+            "widen an integer" | "`f32` to `f64`" | "reorder fields" | "add an `Option`"
+            | "reorder variants" | "add a variant" => Promise::Keeps,
             "remove a required field" | "remove an `Option`" => Promise::Removes,
             _ => Promise::Nothing,
         };

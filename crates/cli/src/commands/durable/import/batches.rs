@@ -325,7 +325,7 @@ impl Packer<'_> {
 
 /// It is part of idempotency keys, so a change would apply the rows of an interrupted import again.
 pub(super) fn hash(value: &impl serde::Serialize) -> u128 {
-    xxh3_128(&postcard::to_allocvec(value).expect("it has only texts, numbers and bytes"))
+    xxh3_128(&postcard::to_vec(value).expect("it has only texts, numbers and bytes"))
 }
 
 /// Each of sixteen shards then gets enough for a full entry of its log.
@@ -372,7 +372,7 @@ mod tests {
         for (line, key) in (1..).zip(keys) {
             let row =
                 Converted { file, line, version: None, entry: Bytes::new(), value: Bytes::new(), content: 0 };
-            let value = postcard::to_allocvec(&row).unwrap();
+            let value = postcard::to_vec(&row).unwrap();
             spill.push(Entry { key: (*key).to_owned(), part: Vec::new(), value }).unwrap();
         }
         let mut batches = Vec::new();

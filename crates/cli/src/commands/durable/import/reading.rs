@@ -230,11 +230,7 @@ impl<'a> FirstPass<'a> {
         let content = hash(&(&canonical::value(value, &shape.structure).encode()[..], ignored));
         let converted =
             Converted { file: place, line, version, entry: encoded_entry, value: encoded, content };
-        Ok(Entry {
-            key,
-            part,
-            value: postcard::to_allocvec(&converted).expect("it has only numbers and bytes"),
-        })
+        Ok(Entry { key, part, value: postcard::to_vec(&converted).expect("it has only numbers and bytes") })
     }
 
     fn find_other_collections(&mut self, row: &Row<'_>, state: &Tree) -> Result<()> {

@@ -185,7 +185,7 @@ impl Lines {
         let mut documents = Vec::new();
         for (file, Fault { line, column, reason }) in self.first {
             let file = files[usize::from(file)].clone();
-            let place = column.as_ref().map(|column| format!(", column `{column}`")).unwrap_or_default();
+            let place = column.as_ref().map_or_default(|column| format!(", column `{column}`"));
             *text += &brief(&format!("{prefix}{file}, line {line}{place}: {reason}"));
             text.push('\n');
             documents.push(ImportProblem { file, line, column, reason });

@@ -68,10 +68,7 @@ impl Selection {
             narrow(&mut keys, span);
         }
         let [low, high] = &self.passed;
-        keys.narrow(
-            low.as_deref().map(after).unwrap_or_default(),
-            high.clone().unwrap_or(ordered::all().until),
-        );
+        keys.narrow(low.as_deref().map_or_default(after), high.clone().unwrap_or(ordered::all().until));
         keys
     }
 
