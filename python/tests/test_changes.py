@@ -199,8 +199,9 @@ def test_a_late_consumer_gets_upgraded_states_through_a_failure_and_again_after_
     until(lambda: mirror.complete and len(mirror.values()) == 2)
     assert (mirror.values(), failures) == (expected, [])
 
-    assert mirrored(accounts.changes(Cents, version=2, upgrades=UPGRADES, wait=False)) == expected
-    assert mirrored(accounts.changes(wait=False)) == {"ada": {"euros": 2}, "bob": {"cents": 5, "$version": 2}}
+    assert mirrored(accounts.changes(Cents, version=2, wait=False)) == expected
+    untyped = mirrored(accounts.changes(wait=False))
+    assert untyped == {"ada": {"cents": 200, "$version": 2}, "bob": {"cents": 5, "$version": 2}}
     with pytest.raises(ValueError, match="Cents has version 1"):
         list(accounts.changes(Cents, wait=False))
 

@@ -72,6 +72,30 @@ impl Foreign {
         states: Vec<Result<(Option<u32>, Tree), Rejection>>,
         is_stored: bool,
     ) -> Result<Vec<Result<Bytes, Rejection>>, Error> {
+        let plain = |json| {
+            let mut state = of_json(json);
+            unwrap(&mut state);
+            state.encode()
+        };
+        Ok(self.written(states, is_stored).await?.into_iter().map(|json| json.map(plain)).collect())
+    }
+
+    /// Stored states in the current version of their class. One that does not fit stays as it is.
+    pub(crate) async fn upgrade(&self, states: Vec<Tagged>) -> Result<Vec<Tagged>, Error> {
+        let written = self.written(states.iter().map(|state| unwrapped(&state.body)).collect(), true).await?;
+        let replaced = |(state, json): (Tagged, Result<String, _>)| match json.map(|json| cbor(&json)) {
+            Ok(Ok(body)) => Tagged { body, ..state },
+            _ => state,
+        };
+        Ok(states.into_iter().zip(written).map(replaced).collect())
+    }
+
+    /// The JSON that the class would store for each state.
+    async fn written(
+        &self,
+        states: Vec<Result<(Option<u32>, Tree), Rejection>>,
+        is_stored: bool,
+    ) -> Result<Vec<Result<String, Rejection>>, Error> {
         let given = |(version, state): &(Option<u32>, Tree)| Given {
             version: *version,
             state: state.to_string(),
@@ -83,9 +107,7 @@ impl Foreign {
             self.ask_each::<Read>(&Request::Read { states: given, is_stored }, count).await?.into_iter();
         let written = |state: Result<_, Rejection>| {
             let (json, _) = state.and_then(|_| replies.next().expect("it has answered for each state"))?;
-            let mut state = of_json(json);
-            unwrap(&mut state);
-            Ok(state.encode())
+            Ok(json)
         };
         Ok(states.into_iter().map(written).collect())
     }

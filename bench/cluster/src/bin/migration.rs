@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use clusterluck::durable::names::Server;
 use clusterluck::netkernel::Cookie;
 use clusterluck::{Client, Cluster};
 use tokio::task::{JoinSet, block_in_place};
@@ -253,6 +254,12 @@ async fn serve(folder: &Path, build: &str) -> Result<(), Failure> {
     let node = app.start(builder.data_dir(folder.join("n0"))).await?;
     node.get(first::ACCOUNTS).key("probe").deposit().timeout(PATIENCE).await?;
     println!("{}", node.address());
+    // The comparison of a new kind is the longest: it reads the types of all shards, and writes to each.
+    let (late, began) =
+        (Server::<first::Account>::named(if build == "first" { "early" } else { "late" }), Instant::now());
+    late.declare(node.durable_service(), clusterluck::durable::Kind::default())?;
+    node.get(late).key("probe").deposit().timeout(PATIENCE).await?;
+    eprintln!("from the declaration of a kind to its first answer: {:.1?}", began.elapsed());
     block_in_place(|| std::io::stdin().read_to_end(&mut Vec::new()))?;
     node.shutdown(PATIENCE).await;
     Ok(())

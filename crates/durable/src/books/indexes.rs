@@ -337,7 +337,7 @@ mod tests {
     use super::*;
     use crate::format::registers::Register;
     use crate::kind::Kind;
-    use crate::serving::testing::{key_in, with_leader};
+    use crate::serving::testing::{key_in, run_kind, with_leader};
 
     #[test]
     fn a_turn_before_the_check_removes_the_fingerprints_of_other_functions() {
@@ -347,7 +347,7 @@ mod tests {
             let kind: Arc<dyn AnyKind> = Arc::new(kind);
             let registered = Registered { id: 1, version: kind.version(), next: None };
             let index = Index::new(registered.clone(), kind.fingerprint("same"));
-            leader.node.add_kind("orders", kind).unwrap();
+            run_kind(leader, "orders", kind);
             let names = ["same", "other"].map(str::to_owned);
             let state = &mut *leader.state();
             state

@@ -121,7 +121,12 @@ async fn page(
     let version = raise(leader, name, floor);
     let (mut events, next) = scan::page(leader, subject, from, (version, BATCH_EVENTS.get())).await?;
     scan::upgrade(leader, subject, &mut events);
-    leader.reply(&mut leader.state(), responder, Reply::done(&(FeedPage::Scan { events, next }, term)));
+    let upgraded = scan::upgrade_foreign(leader, subject.kind, &mut events);
+    let reply = match tokio::time::timeout(responder.remaining(), upgraded).await {
+        Ok(Ok(())) => Reply::done(&(FeedPage::Scan { events, next }, term)),
+        _ => Reply::retry("the kind's class has not upgraded its states"),
+    };
+    leader.reply(&mut leader.state(), responder, reply);
     Ok(())
 }
 

@@ -7,6 +7,8 @@ use shards::{Broken, encode};
 use values::cbor::Form;
 
 use super::rows_of;
+use crate::error::Error;
+use crate::foreign::{self, Foreign};
 use crate::format::encoding::ordered;
 use crate::format::rows::changes::{ScanPosition, StoredChange, Subject};
 use crate::format::rows::collections::{Header, header_in};
@@ -82,17 +84,42 @@ pub(crate) fn upgrade(leader: &Leader, subject: Subject<'_>, events: &mut [Store
     let (None, Ok(kind)) = (subject.field, leader.node.kind(subject.kind)) else { return };
     let system = &leader.node.system;
     for event in events {
-        let state =
-            postcard::from_bytes(&event.value).ok().and_then(|change| StoredChange::into_state(change).ok());
-        let Some(state) = state.filter(|state| !kind.is_current(state)) else { continue };
+        let Some(state) = state_of(event).filter(|state| !kind.is_current(state)) else { continue };
         let mut converted = [Form::Readable, Form::Compact]
             .into_iter()
             .filter_map(|form| kind.to_current(system, &state, form));
         // Otherwise the reader reports it.
         if let Some(value) = converted.next() {
-            event.value = encode(&StoredChange::State(encode(&Expiring { expires_ms: None, value })));
+            set_state(event, value);
         }
     }
+}
+
+/// The same for a kind in another language. A reader scans again after each new version, so only its scan has old states.
+pub(super) async fn upgrade_foreign(
+    leader: &Leader,
+    kind: &str,
+    events: &mut [StoredEvent],
+) -> Result<(), Error> {
+    let Ok(kind) = leader.node.kind(kind) else { return Ok(()) };
+    let Some((class, schema)) = Foreign::of(&*kind).zip(kind.options().schema.as_ref()) else {
+        return Ok(());
+    };
+    let is_old = |state: &Tagged| foreign::version_of(state) < schema.current.version;
+    let old = events.iter_mut().filter_map(|event| Some((state_of(event).filter(is_old)?, event)));
+    let (states, old): (Vec<_>, Vec<_>) = old.unzip();
+    if !states.is_empty() {
+        old.into_iter().zip(class.upgrade(states).await?).for_each(|(event, state)| set_state(event, state));
+    }
+    Ok(())
+}
+
+fn state_of(event: &StoredEvent) -> Option<Tagged> {
+    postcard::from_bytes::<StoredChange>(&event.value).ok()?.into_state().ok()
+}
+
+fn set_state(event: &mut StoredEvent, value: Tagged) {
+    event.value = encode(&StoredChange::State(encode(&Expiring { expires_ms: None, value })));
 }
 
 /// Makes a change fail if it has a field under a [later name](crate::later_names), which its reader would take for empty.

@@ -113,7 +113,10 @@ impl Check<'_> {
             (self.progress)(&self.report, self.snapshot.keys());
             self.shown = Instant::now();
         }
+        let asked = Instant::now();
         let page = self.snapshot.read(shard, span.clone()).await?;
+        // It leaves the store half of its time, and more while that is busy and slow to answer.
+        tokio::time::sleep(asked.elapsed()).await;
         span.advance(page.next);
         Ok(page.rows)
     }

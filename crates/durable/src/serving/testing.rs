@@ -48,6 +48,13 @@ pub(crate) fn with_leader(test: impl AsyncFnOnce(&Arc<Leader>, Caller)) {
     });
 }
 
+/// Declares a kind, and lets it run without the store's verdict.
+pub(crate) fn run_kind(leader: &Leader, name: &str, kind: Arc<dyn crate::kind::AnyKind>) {
+    leader.node.add_kind(name, kind).unwrap();
+    let program = leader.node.watch_program().borrow().clone();
+    leader.node.admit(&program);
+}
+
 /// A key of this kind in this shard.
 pub(crate) fn key_in(leader: &Leader, shard: ShardId, kind: &str) -> Key {
     let mut keys = (0..100).map(|number| Key::new(kind, &number.to_string()).unwrap());

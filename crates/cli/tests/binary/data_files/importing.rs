@@ -213,15 +213,8 @@ async fn the_runbook_corrects_one_key_and_keeps_its_rows() {
     let note = ["accounts", "note", r#"{"text": "kept", "limit": "1.5"}"#, "17"];
     succeeds(from_runbooks("call <kind> <method> <arguments> --key <key>", &note)).await;
 
-    let values = ["accounts", "17", "fix"];
-    succeeds(from_runbooks("durable export <kind> --prefix <key> --with-rows --to <folder>", &values)).await;
-    let states = store.read("fix/accounts.jsonl");
-    store.write(
-        "fix/accounts.jsonl",
-        &states.lines().next().unwrap().replace(r#""cents":5"#, r#""cents":50"#),
-    );
     store.add("170", 1).await;
-    succeeds(from_runbooks("durable import <kind> <folder> --replace", &["accounts", "fix"])).await;
+    succeeds(vec!["durable", "patch", "accounts", "17", r#"{"cents": 50}"#]).await;
 
     assert_eq!(store.balances().await, [50, 7]);
     assert_eq!(store.exported("accounts/notes").await[0]["value"], "kept");

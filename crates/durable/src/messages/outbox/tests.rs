@@ -11,7 +11,7 @@ use crate::client::caller::Caller;
 use crate::format::registers::Register;
 use crate::format::wire::BackupStep;
 use crate::kind::Kind;
-use crate::serving::testing::{key_in, with_leader};
+use crate::serving::testing::{key_in, run_kind, with_leader};
 use crate::status::Problem;
 
 /// No server handles it, so it stays in its inbox.
@@ -154,7 +154,7 @@ fn a_full_inbox_accepts_only_a_draining_sender_that_it_waits_for() {
 #[test]
 fn an_inbox_is_reported_as_full_until_it_has_room() {
     with_leader(async |leader, caller| {
-        leader.node.add_kind("small", Arc::new(Kind::new(|_| Register::default()).inbox(1))).unwrap();
+        run_kind(leader, "small", Arc::new(Kind::new(|_| Register::default()).inbox(1)));
         let (to, full) =
             (key_in(leader, 1, "small"), || leader.state().outbox.full_inboxes().collect::<Vec<_>>());
         turn(leader, &[message(&to, 9)], true);
