@@ -347,6 +347,10 @@ mod timer;
 pub mod trace;
 mod unsealed;
 
+// Only for the feature that it enables there.
+#[cfg(feature = "test-util")]
+use netkernel as _;
+
 pub use address::{Addr, Call, Cast, LocalAddr, Multicall, Recipient, ReplyRecipient};
 pub use attach::Attachment;
 pub use broadcast::Broadcast;

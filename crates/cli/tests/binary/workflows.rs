@@ -87,6 +87,7 @@ async fn an_operator_finds_draws_and_retries_runs_without_their_types() {
         .retry(retry)
         .accepting(Signal::<u8>::named("packed"))
         .accepting(Signal::<String>::named("note"));
+    shop.durable_service().retire("imports");
     declare(&shop, "orders", orders);
     declare(&shop, "mail", Kind::new(mail));
     let entry = place.node("entry", &["--weight", "0", "--meet", &shop.address().to_string()]).await;

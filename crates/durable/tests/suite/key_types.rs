@@ -167,7 +167,7 @@ fn keys_whose_elements_are_swapped_fail_by_name() {
         with_board!(site, old_lanes, |store, board| {
             board.insert(vec![(OldLane::Fast, 1)]).await?;
         })?;
-        site.switch_to(swapped::build()).await;
+        site.force(swapped::build()).await;
         with_board!(site, swapped, |store, board| {
             let key = || (1, "Fast".to_owned());
             let words = ["(u32, ", "`drain`"];

@@ -283,7 +283,7 @@ fn the_messages_of_a_turn_with_too_many_names_are_read_rightly_or_wait() {
         site.with(async move |store| unsigned::key(&store, "ada").send(later(&store), sizes).await).await?;
         let mut counts = Vec::new();
         for build in [signed::build, unsigned::build] {
-            site.switch_to(build(&["later"])).await;
+            site.force(build(&["later"])).await;
             site.with(async |store| store.kind::<()>("later").retry_all_failing().await).await?;
             site.world.run_for(10 * SECOND).await;
             let booked = site.with(async move |store| later(&store).booked().await).await?;

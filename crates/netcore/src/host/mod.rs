@@ -107,8 +107,10 @@ pub fn time_of_day() -> SystemTime {
 #[inline]
 #[must_use]
 pub fn has_simulated_clock() -> bool {
-    #[cfg(feature = "sim")]
-    sim::host(Seam::Clock).is_some()
+    cfg_select! {
+        feature = "sim" => sim::host(Seam::Clock).is_some(),
+        _ => false,
+    }
 }
 
 /// Runs `work` with [`select!`] in random order, also in a simulation. Returns whether it has begun one there.

@@ -131,6 +131,12 @@ pub(super) async fn start(node: impl Fn() -> Builder) -> (Cluster, Durable<Custo
     let customers = open(&second, stream()).await;
     let coupons = Kind::new(|_| Coupon::default()).index("percent", |coupon: &Coupon| Some(coupon.percent));
     let coupons = serve(&second, "coupons", coupons).unwrap();
+    // An operator accepts the changed type, which leaves the coupon unreadable.
+    let store = second.durable_store();
+    let refusal = store.ready(PATIENCE).await.unwrap_err().to_string();
+    let (_, id) = refusal.split_once("durable accept coupons ").unwrap();
+    store.accept("coupons", &id[..8]).await.unwrap();
+    crate::support::eventually("the kind runs", async || store.ready(PATIENCE).await.is_ok()).await;
     (second, customers, coupons)
 }
 
