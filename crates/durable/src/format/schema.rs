@@ -55,6 +55,8 @@ pub(crate) struct Accepted {
     pub(crate) with_leftovers: Option<Encoded>,
     /// The names that replaced others before that migration. They are stored, so they are not the aliases.
     pub(crate) new_names: BTreeSet<String>,
+    /// The aliases that a build has dropped. Beside such a build they would look like new names.
+    pub(crate) dropped_aliases: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,6 +188,7 @@ impl Accepted {
         if !has_keys {
             (self.with_leftovers, self.new_names) = (None, BTreeSet::new());
         }
+        self.note_dropped_aliases(&schema);
         let next = self.builds.iter().map(|build| build.generation.saturating_add(1)).max();
         let generation = self.generation(&schema).or(next).unwrap_or_default();
         self.builds.retain(|build| build.schema != schema);
@@ -199,10 +202,21 @@ impl Accepted {
         if let Some(build) = self.builds.iter_mut().find(|build| build.schema == *schema) {
             return !std::mem::replace(&mut build.has_written, true);
         }
+        self.note_dropped_aliases(schema);
         let before_latest = self.builds.len().saturating_sub(1);
         self.builds.insert(before_latest, Build { schema: schema.clone(), has_written: true, generation: 0 });
         self.forget_oldest();
         true
+    }
+
+    /// A known build is a rollback, which lacks the new names and not the aliases.
+    fn note_dropped_aliases(&mut self, schema: &Encoded) {
+        let Some(own) = schema.decode().filter(|_| !self.has(schema)) else { return };
+        let earlier = self.builds.iter().filter_map(|build| build.schema.decode());
+        let dropped = earlier
+            .filter(|earlier| earlier.current.version == own.current.version)
+            .flat_map(|earlier| earlier.current.names_unknown_to(&own.current));
+        self.dropped_aliases.extend(dropped.filter(|name| !self.new_names.contains(name)));
     }
 
     /// All values have this type now, so no rollback to another is a known one.
@@ -229,8 +243,8 @@ impl Accepted {
         }
         self.with_leftovers = (kept.current.structure != own.current.structure).then(|| kept.encode());
         let others = self.writers().filter_map(Encoded::decode).filter(is_same_version);
-        let new_names =
-            BTreeSet::from_iter(others.flat_map(|other| own.current.names_unknown_to(&other.current)));
+        let unknown = others.flat_map(|other| own.current.names_unknown_to(&other.current));
+        let new_names = BTreeSet::from_iter(unknown.filter(|name| !self.dropped_aliases.contains(name)));
         if !new_names.is_empty() {
             self.new_names = new_names;
         }
@@ -248,6 +262,7 @@ impl Accepted {
         self.waived = other.waived.or(self.waived);
         self.with_leftovers = other.with_leftovers.or(self.with_leftovers.take());
         self.new_names.extend(other.new_names);
+        self.dropped_aliases.extend(other.dropped_aliases);
         self.forget_oldest();
     }
 
