@@ -3,7 +3,7 @@
 use std::any::type_name;
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::fmt::Display;
+use std::fmt::{Display, Write as _};
 use std::panic::Location;
 
 use cbor4ii::core::enc::{self, Encode};
@@ -78,6 +78,8 @@ pub(crate) struct Encoder {
     marks: Option<Marks>,
     /// The next text is a copy of a marked one.
     keeps_mark: bool,
+    /// Room for the text of a `Display`. Growing a new string for each time would be a quarter of the work.
+    displayed: String,
 }
 
 /// A list or a map that is being written.
@@ -105,6 +107,7 @@ impl Encoder {
             asked_at: Cell::new(None),
             marks: None,
             keeps_mark: false,
+            displayed: String::new(),
             sorts,
         }
     }
@@ -137,6 +140,15 @@ impl Encoder {
         self.bytes.extend((text.len() as u64).to_be_bytes());
         self.bytes.extend_from_slice(text.as_bytes());
         Ok(())
+    }
+
+    fn display(&mut self, value: &dyn Display, source: Source) -> Result<(), Error> {
+        let mut text = std::mem::take(&mut self.displayed);
+        text.clear();
+        write!(text, "{value}").map_err(Error::new)?;
+        let written = self.text(&text, source);
+        self.displayed = text;
+        written
     }
 
     #[inline]
@@ -245,7 +257,7 @@ impl<'a> Serializer for &'a mut Encoder {
     }
 
     fn collect_str<T: Display + ?Sized>(self, value: &T) -> Result<(), Error> {
-        self.text(&value.to_string(), Source::Display(type_name::<T>()))
+        self.display(&value, Source::Display(type_name::<T>()))
     }
 
     fn serialize_char(self, value: char) -> Result<(), Error> {
