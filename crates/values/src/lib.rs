@@ -101,6 +101,8 @@ pub mod json;
 pub mod keys;
 mod learned;
 pub mod memo;
+#[cfg(test)]
+mod samples;
 pub mod signature;
 #[cfg(feature = "stored")]
 pub mod stored;

@@ -28,7 +28,8 @@ fn write_pair(pair: &mut dyn AnyPair, newest: Form, rewrite: RewriteFn) -> Resul
     let bytes = sorted(pair.written(), newest)?;
     let read_back = cbor::decode_into(&bytes, pair.copy());
     let is_right = read_back.as_ref().is_ok_and(|ignored| {
-        is_certain(&bytes, newest, ignored) && (!ignored.may_differ || cbor::check_pair(pair).is_ok())
+        (is_certain(&bytes, newest, ignored) || is_confirmed(pair, &bytes, newest, ignored))
+            && (!ignored.may_differ || cbor::check_pair(pair).is_ok())
     });
     let mut both = || Encoded {
         readable: unchanged_as(pair, Form::Readable),
@@ -41,6 +42,13 @@ fn write_pair(pair: &mut dyn AnyPair, newest: Form, rewrite: RewriteFn) -> Resul
         return Ok(marked.into());
     }
     Ok(bytes)
+}
+
+/// Whether the copy that was read from `bytes` is the original in their [witness] form.
+fn is_confirmed(pair: &dyn AnyPair, bytes: &[u8], newest: Form, ignored: &Ignored) -> bool {
+    let Some(form) = witness(bytes, newest, ignored) else { return false };
+    let both = [pair.written(), pair.read()].map(|value| cbor::sorted(value, form));
+    matches!(both, [Ok(written), Ok(read)] if same_items(&written, &read))
 }
 
 /// Like [`write()`], with the fields of `old` that `T` does not know.
@@ -113,6 +121,13 @@ pub fn is_certain(bytes: &[u8], newest: Form, ignored: &Ignored) -> bool {
     ignored.fields.is_empty() && (is_same_in_both_forms || !ignored.is_partial) && !is_bloated(bytes)
 }
 
+/// The form in which to compare a value that is not [certain](is_certain) with the copy that was read back.
+///
+/// If both have the [same items](same_items) in it, the [choice](Encoded::choose) would be `bytes`. `None` if only the choice can decide.
+pub fn witness(bytes: &[u8], newest: Form, ignored: &Ignored) -> Option<Form> {
+    (ignored.fields.is_empty() && !is_bloated(bytes)).then_some(opposite(newest))
+}
+
 /// A list of ids has half the size in the compact form, and earlier releases have stored it so within the same limits.
 pub fn is_bloated(bytes: &[u8]) -> bool {
     Form::of(bytes) == Form::Readable && bytes.len() > READABLE_BYTES_MAX
@@ -131,28 +146,17 @@ impl Encoded {
     /// The readable form if it is allowed, unless only the compact one gives the same value again.
     pub fn choose(self, newest: Form, rewrite: &Rewrite<'_>) -> Result<Bytes, String> {
         let Self { readable, compact } = self;
-        let judged = |own: &Result<Bytes, String>, other: &Result<Bytes, String>, forms: [Form; 2]| {
-            let own = own.clone()?;
-            let (again, ignored) = rewrite(&own, forms[0])?;
-            // The tag of a struct is written and not read too, but nothing is lost with it.
-            if let Some(name) = ignored.fields.iter().find(|name| has_changed(name, &own, &again)) {
-                return Err(format!("its type writes the field `{name}`, and does not read it"));
-            }
-            // A part that was read as another variant, or not at all, shows in the other form.
-            let is_same =
-                |other: &Bytes| rewrite(&own, forms[1]).is_ok_and(|(again, _)| same_items(&again, other));
-            Ok(if other.as_ref().is_ok_and(|other| !is_same(other)) {
-                Reads::Changed(own)
-            } else {
-                Reads::Same(own)
-            })
+        let judged = |form| match form {
+            Form::Readable => judge(&readable, &compact, form, rewrite),
+            Form::Compact => judge(&compact, &readable, form, rewrite),
         };
-        let in_readable = judged(&readable, &compact, [Form::Readable, Form::Compact]);
-        let in_compact = judged(&compact, &readable, [Form::Compact, Form::Readable]);
+        let preferred = if readable.as_deref().is_ok_and(is_bloated) { Form::Compact } else { newest };
+        let (in_readable, in_compact) = match (preferred, judged(preferred)) {
+            (_, Ok(Reads::Same(bytes))) => return Ok(bytes),
+            (Form::Readable, in_readable) => (in_readable, judged(Form::Compact)),
+            (Form::Compact, in_compact) => (judged(Form::Readable), in_compact),
+        };
         match (newest, in_readable, in_compact) {
-            (Form::Readable, Ok(Reads::Same(readable)), Ok(Reads::Same(compact))) => {
-                Ok(if is_bloated(&readable) { compact } else { readable })
-            }
             (_, _, Ok(Reads::Same(bytes))) | (Form::Readable, Ok(Reads::Same(bytes)), _) => Ok(bytes),
             (Form::Compact, Ok(Reads::Same(_)), _) => Err(NEEDS_READABLE.to_owned()),
             // Its type changes what it reads in any form.
@@ -160,6 +164,37 @@ impl Encoded {
             (_, Err(reason), _) | (Form::Compact, _, Err(reason)) => Err(reason),
         }
     }
+}
+
+/// Reads the encoding `own`, which has this form. A part that is read as another variant, or not at all, shows in the `other` one.
+fn judge(
+    own: &Result<Bytes, String>,
+    other: &Result<Bytes, String>,
+    form: Form,
+    rewrite: &Rewrite<'_>,
+) -> Result<Reads, String> {
+    let own = own.clone()?;
+    let is_same = match other.as_ref().map(|other| (other, rewrite(&own, opposite(form)))) {
+        Ok((other, Ok((again, ignored)))) => {
+            let is_same = same_items(&again, other);
+            if is_same && ignored.fields.is_empty() {
+                return Ok(Reads::Same(own));
+            }
+            is_same
+        }
+        Ok((_, Err(_))) => false,
+        Err(_) => true,
+    };
+    let (again, ignored) = rewrite(&own, form)?;
+    // The tag of a struct is written and not read too, but nothing is lost with it.
+    if let Some(name) = ignored.fields.iter().find(|name| has_changed(name, &own, &again)) {
+        return Err(format!("its type writes the field `{name}`, and does not read it"));
+    }
+    Ok(if is_same { Reads::Same(own) } else { Reads::Changed(own) })
+}
+
+fn opposite(form: Form) -> Form {
+    if form == Form::Readable { Form::Compact } else { Form::Readable }
 }
 
 /// Whether the fields with this name have other values in `again`.
@@ -187,6 +222,9 @@ const NEEDS_READABLE: &str =
     "it reads back only in the readable form, and another build has stored a field in the compact form";
 /// The limit of a workflow's values.
 const READABLE_BYTES_MAX: usize = 256 << 10;
+
+#[cfg(test)]
+mod laws;
 
 #[cfg(test)]
 mod tests {
