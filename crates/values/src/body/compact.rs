@@ -15,6 +15,8 @@ use crate::hash::{hash, mix};
 pub(crate) struct Written {
     /// A hash of its names, variants, options and kinds of element, without its data. It is never stored or sent.
     pub(super) shape: u64,
+    /// A hash of how often each kind of element occurs, in the collections that have several kinds.
+    pub(super) counts: u64,
     /// A field was skipped, or a length was unknown. So the bytes are of no use.
     pub(super) needs_names: bool,
     /// A part has another form for people, which may say more.
@@ -26,14 +28,27 @@ pub(crate) struct Written {
     pub(super) is_sorted: bool,
 }
 
+impl Written {
+    /// Whether two values have the same shape, and as many elements of each kind.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        (self.shape, self.counts) == (other.shape, other.counts)
+    }
+}
+
 /// Appends a value. With `sorts`, equal hash maps and hash sets have equal bytes.
 pub(crate) fn append<T: Serialize + ?Sized>(
     bytes: &mut Vec<u8>,
     value: &T,
     sorts: bool,
 ) -> Result<Written, Error> {
-    let mut writer =
-        Writer { bytes, sorts, level: 0, was_asked: Cell::new(false), found: Written::default() };
+    let mut writer = Writer {
+        bytes,
+        sorts,
+        level: 0,
+        was_asked: Cell::new(false),
+        found: Written::default(),
+        kinds: Vec::new(),
+    };
     let shape = value.serialize(&mut writer)?;
     Ok(Written { shape, has_readable_form: writer.was_asked.get(), is_sorted: sorts, ..writer.found })
 }
@@ -49,6 +64,8 @@ struct Writer<'a> {
     level: usize,
     was_asked: Cell<bool>,
     found: Written,
+    /// The different shapes in each open collection, the outermost first. Each leaves out that of its first element.
+    kinds: Vec<u64>,
 }
 
 /// The shape of the value that was written.
@@ -79,7 +96,7 @@ impl<'a> Writer<'a> {
     fn items(&mut self, length: Option<usize>) -> Result<Items<'_, 'a>, Error> {
         self.found.needs_names |= length.is_none();
         self.serialize_u64(length.unwrap_or_default() as u64)?;
-        Ok(Items { writer: self, any: 0, all: u64::MAX, sum: 0, key: 0 })
+        Ok(Items { kinds_start: self.kinds.len(), writer: self, first: None, sum: 0, key: 0 })
     }
 
     /// A map has the bytes of a list of its entries.
@@ -95,6 +112,22 @@ impl<'a> Writer<'a> {
         }
         cbor::sort_items(items.writer.bytes, &starts);
         Ok(items.shape())
+    }
+
+    /// Notes a shape in the collection whose `kinds` begin at `start`.
+    fn add_kind(&mut self, start: usize, shape: u64) {
+        let kinds = &self.kinds[start..];
+        if kinds.len() < KINDS_MAX && !kinds.contains(&shape) {
+            self.kinds.push(shape);
+        }
+    }
+
+    /// The shape of that collection. With too many kinds it is the `sum` of all, in which their numbers count too.
+    fn end_mixed(&mut self, start: usize, first: u64, sum: u64) -> u64 {
+        let counted = mix(COUNTED, sum);
+        self.found.counts = self.found.counts.wrapping_add(counted);
+        let kinds = self.kinds.drain(start..);
+        if kinds.len() < KINDS_MAX { mix(MIXED, kinds.fold(first, u64::wrapping_add)) } else { counted }
     }
 }
 
@@ -225,12 +258,14 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
     }
 }
 
-/// The elements of a list or the entries of a map. Their order does not count for the shape, nor does their number if all are alike.
+/// The elements of a list or the entries of a map. Their shape is the set of their shapes, so neither their order nor their number counts.
 struct Items<'w, 'a> {
     writer: &'w mut Writer<'a>,
-    /// The bits that any of their shapes has, and those that all have.
-    any: u64,
-    all: u64,
+    /// The shape of the first one. Most collections have no other, and need no allocation.
+    first: Option<u64>,
+    /// Where the others begin in [`Writer::kinds`].
+    kinds_start: usize,
+    /// That of all their shapes.
     sum: u64,
     /// The shape of the last key.
     key: u64,
@@ -240,15 +275,20 @@ impl Items<'_, '_> {
     #[inline]
     fn add<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         let shape = mix(self.key, self.writer.inner(value)?);
-        self.any |= shape;
-        self.all &= shape;
+        if *self.first.get_or_insert(shape) != shape {
+            self.writer.add_kind(self.kinds_start, shape);
+        }
         self.sum = self.sum.wrapping_add(shape);
         Ok(())
     }
 
     #[inline]
-    fn shape(&self) -> u64 {
-        if self.any == self.all { mix(ALIKE, self.all) } else { mix(MIXED, self.sum) }
+    fn shape(self) -> u64 {
+        let first = self.first.unwrap_or_default();
+        if self.writer.kinds.len() == self.kinds_start {
+            return mix(ALIKE, first);
+        }
+        self.writer.end_mixed(self.kinds_start, first, self.sum)
     }
 }
 
@@ -330,6 +370,10 @@ const VARIANT: u64 = 2;
 const FIELDS: u64 = 3;
 const ALIKE: u64 = 4;
 const MIXED: u64 = 5;
+const COUNTED: u64 = 6;
+
+/// Each element is compared with this many shapes at most. A struct with six options has no more.
+const KINDS_MAX: usize = 64;
 
 #[cfg(test)]
 mod tests {
@@ -384,5 +428,28 @@ mod tests {
         assert_eq!(shape(&[Some(1)]), shape(&[Some(2), Some(3)]));
         let different = [shape(&[]), shape(&[None]), shape(&[Some(1)]), shape(&[None, Some(1)])];
         assert_eq!(HashSet::from(different).len(), 4);
+    }
+
+    #[test]
+    fn lists_with_the_same_kinds_have_one_shape_and_are_alike_only_in_the_same_numbers() {
+        let lists = [[None, Some(1), Some(2)], [Some(3), None, Some(4)], [None, None, Some(5)]];
+        let [one, shuffled, other] = lists.map(|list| append(&mut Vec::new(), &list[..], false).unwrap());
+        assert_eq!(one.shape, other.shape);
+        assert!(one.is_like(&shuffled) && !one.is_like(&other));
+    }
+
+    proptest! {
+        /// Seven options have more kinds than a set holds.
+        #[test]
+        fn a_further_kind_changes_a_shape_and_the_order_does_not(
+            kinds in prop::sample::subsequence(Vec::from_iter(0..128_u8), 1..100).prop_shuffle(),
+        ) {
+            let row = |kind: &u8| [0, 1, 2, 3, 4, 5, 6].map(|bit| (kind >> bit & 1 == 1).then(|| vec![None, Some(())]));
+            let mut rows = Vec::from_iter(kinds.iter().map(row));
+            let shape = written(&rows, false).1;
+            prop_assert_ne!(written(&&rows[..rows.len() - 1], false).1, shape);
+            rows.reverse();
+            prop_assert_eq!(written(&rows, false).1, shape);
+        }
     }
 }

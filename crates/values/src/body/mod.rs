@@ -244,7 +244,8 @@ struct Likeness<'a> {
 
 impl PartialEq for Likeness<'_> {
     fn eq(&self, other: &Self) -> bool {
-        (self.written.shape, self.compact.len()) == (other.written.shape, other.compact.len())
+        self.written.is_like(&other.written)
+            && self.compact.len() == other.compact.len()
             && match (&self.named, &other.named) {
                 (Some(one), Some(other)) => cbor::same_items(&one[CBOR_START..], &other[CBOR_START..]),
                 _ => self.compact == other.compact,
@@ -314,8 +315,8 @@ fn settle(
 ) -> Result<(), Error> {
     // Only a shape that occurs again is worth a digest.
     let of_parts =
-        proof.filter(|proof| proof.of_names().is_known()).and_then(|proof| proof.of_parts(value.value));
-    if of_parts.is_some_and(Proof::is_known) {
+        proof.filter(|proof| proof.of_some_names().is_known()).and_then(|proof| proof.of_parts(value.value));
+    if of_parts.or(proof.map(Proof::of_all_names)).is_some_and(Proof::is_known) {
         bytes.truncate(start);
         bytes.extend(value.named()?);
         return Ok(());
@@ -325,7 +326,8 @@ fn settle(
         let mut holds_for_any_data = || value.reads_all_fields() && value.symmetry().is_complete();
         match (proof, &choice) {
             (Some(proof), Choice::Compact) if holds_for_any_data() => proof.remember(),
-            (Some(proof), Choice::AlwaysNamed(_)) => of_parts.unwrap_or(proof.of_names()).remember(),
+            (Some(proof), Choice::NamedByShape(_)) => of_parts.unwrap_or(proof.of_all_names()).remember(),
+            (Some(proof), Choice::NamedByParts(_)) => of_parts.unwrap_or(proof.of_some_names()).remember(),
             _ => {}
         }
         // Its `Drop` may panic too.
@@ -344,7 +346,10 @@ fn settle(
             return Err(Error::new(format_args!("its type cannot read it back: {reason}")));
         }
         // The receiver of an unreadable value may have another type, or the scope that an address needs.
-        Choice::Named(named) | Choice::AlwaysNamed(named) | Choice::Unreadable(_, Some(named)) => named,
+        Choice::Named(named)
+        | Choice::NamedByShape(named)
+        | Choice::NamedByParts(named)
+        | Choice::Unreadable(_, Some(named)) => named,
         Choice::Unreadable(_, None) if written.needs_names => value.named()?,
         Choice::Compact | Choice::Tidied | Choice::Unreadable(_, None) => return Ok(()),
     };
@@ -358,8 +363,10 @@ enum Choice {
     /// The type changes what it reads in both forms, so names would gain nothing.
     Tidied,
     Named(Vec<u8>),
-    /// postcard cannot carry its shape, and no variant was chosen by its data.
-    AlwaysNamed(Vec<u8>),
+    /// postcard cannot carry its shape, and serde has buffered no part. So no value of that shape can become another variant.
+    NamedByShape(Vec<u8>),
+    /// The same with a buffered part, where no variant was chosen by its data. That holds only for parts of the same types.
+    NamedByParts(Vec<u8>),
     /// The receiver would read another variant, and could not notice.
     Changed(Error),
     /// With the named form, if no type could read the postcard.
@@ -400,7 +407,8 @@ fn choose(compact: &[u8], value: &mut Outgoing<'_>, written: Written) -> Choice 
     {
         return match value.check_names(&named) {
             Ok(ignored) if ignored.has_untagged || ignored.has_recovered => Choice::Named(named),
-            Ok(_) => Choice::AlwaysNamed(named),
+            Ok(ignored) if ignored.may_differ => Choice::NamedByParts(named),
+            Ok(_) => Choice::NamedByShape(named),
             Err(Undecoded::Changed(error)) => Choice::Changed(error),
             Err(error) => Choice::Unreadable(error.to_string(), Some(named)),
         };
@@ -409,7 +417,7 @@ fn choose(compact: &[u8], value: &mut Outgoing<'_>, written: Written) -> Choice 
         (Some(Ok(one)), Ok(other)) if one == other => Choice::Tidied,
         (_, Ok(_)) => Choice::Named(named),
         (_, Err(Undecoded::Changed(error))) => Choice::Changed(error),
-        (Some(Ok(read)), Err(_)) if read.written.shape == written.shape && value.symmetry().is_complete() => {
+        (Some(Ok(read)), Err(_)) if read.written.is_like(&written) && value.symmetry().is_complete() => {
             Choice::Tidied
         }
         (Some(Err(Undecoded::Postcard(PostcardError::Custom(_)))), Err(error)) => {
@@ -436,14 +444,19 @@ impl Proof {
         Some(proof)
     }
 
-    /// That some values of the shape read back from their names.
-    fn of_names(self) -> Self {
+    /// That all values of the shape need their names, and read back from them.
+    fn of_all_names(self) -> Self {
+        Self(mix(self.0, 1))
+    }
+
+    /// That some do.
+    fn of_some_names(self) -> Self {
         Self(mix(self.0, 0))
     }
 
     /// That those do whose parts have the types of this one's.
     fn of_parts(self, value: &dyn Sendable) -> Option<Self> {
-        Some(Self(mix(self.of_names().0, cbor::digest(value)?)))
+        Some(Self(mix(self.of_some_names().0, cbor::digest_of_kinds(value)?)))
     }
 
     #[inline]
@@ -486,5 +499,7 @@ const UNGUARDED_DEPTH_MAX: usize = 64;
 /// 32 KiB in all.
 const SLOT_BITS: u32 = 12;
 
+#[cfg(test)]
+mod laws;
 #[cfg(test)]
 mod tests;

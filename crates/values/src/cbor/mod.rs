@@ -35,7 +35,7 @@ pub use self::marks::{Marked, with_marks};
 pub(crate) use self::numbers::{has_decimal, is_long_decimal};
 pub(crate) use self::order::{exact_length, sort_items};
 pub use self::variants::{Differ, Variants, check_variants, check_variants_in, check_variants_with};
-pub(crate) use self::variants::{Symmetry, check_read_back, digest};
+pub(crate) use self::variants::{Symmetry, check_read_back, digest_of_kinds};
 #[cfg(feature = "stored")]
 pub(crate) use self::variants::{check_encoding, check_pair};
 

@@ -1,6 +1,6 @@
 //! Compares what a type has written with what it reads back. Values need not be `PartialEq`, and a type may tidy what it reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
 use serde::Serialize;
@@ -10,6 +10,7 @@ use super::numbers::Number;
 use super::{Error, Form, Ignored, decode, decode_into, parts, same_items, unsorted};
 use crate::assumptions::is_cow;
 use crate::erased::{AnyPair, Inspectable, Pair, Target, Unsized, never_differs};
+use crate::hash::mix;
 
 /// How many parts of each kind a value has in each place, with the name of their type. It holds only within one process.
 #[derive(Debug)]
@@ -124,10 +125,17 @@ pub(crate) fn check_read_back(pair: &dyn AnyPair, ignored: &Ignored) -> Result<(
 }
 
 /// Equal for equal [`Variants`]. It saves their allocations.
-pub(crate) fn digest(value: &dyn Inspectable) -> Option<u64> {
+fn digest(value: &dyn Inspectable) -> Option<u64> {
     let mut sum = 0_u64;
-    let mut add = |part: parts::Part| sum = sum.wrapping_add(crate::hash::mix(part.place, part.kind));
+    let mut add = |part: parts::Part| sum = sum.wrapping_add(mix(part.place, part.kind));
     value.each_part(&mut add).ok().map(|()| sum)
+}
+
+/// Equal for values that have the same kinds of part in each place, however many.
+pub(crate) fn digest_of_kinds(value: &dyn Inspectable) -> Option<u64> {
+    let mut kinds = BTreeSet::new();
+    value.each_part(&mut |part| _ = kinds.insert(mix(part.place, part.kind))).ok()?;
+    Some(kinds.into_iter().fold(0, u64::wrapping_add))
 }
 
 /// Whether a type reads as it writes. With `from` or `deserialize_with` it may not, and postcard then misreads only some values.
