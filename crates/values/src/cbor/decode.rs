@@ -4,6 +4,7 @@ mod buffered;
 mod compound;
 mod decoder;
 mod deserializer;
+mod excerpt;
 mod rounding;
 mod untagged;
 
@@ -168,15 +169,13 @@ fn read_exact(cbor: &[u8], target: &mut dyn Target) -> Result<(), Error> {
         let fits = again.whole(decoder.ignored.form, *target.borrow_mut(), Attempt::Trial).is_ok();
         (fits, bytes.len() - again.rest.len())
     };
-    let mut search = rounding::Search {
-        cbor,
-        suspects: suspects.into_iter().map(|bytes_to_end| cbor.len() - bytes_to_end).collect(),
+    let suspects = Vec::from_iter(suspects.into_iter().map(|bytes_to_end| cbor.len() - bytes_to_end));
+    let reader = rounding::Type {
+        place: mix(hash(type_name.as_bytes()), decoder.ignored.form as u64),
         has_recovered: decoder.ignored.has_recovered,
         read: &trial,
-        spent_bytes: 0,
     };
-    let of_type = mix(hash(type_name.as_bytes()), decoder.ignored.form as u64);
-    if search.finds_rounded(of_type) { Err(Error::rounded(type_name)) } else { Ok(()) }
+    if reader.rounds_any(cbor, &suspects) { Err(Error::rounded(type_name)) } else { Ok(()) }
 }
 
 /// Leaves `decoder` with what the last attempt has noticed.

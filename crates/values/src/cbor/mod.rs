@@ -187,6 +187,11 @@ impl serde::de::Error for Error {
         error
     }
 
+    fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
+        refusals::note_unknown_variant();
+        Self::new(serde::de::value::Error::unknown_variant(variant, expected))
+    }
+
     fn duplicate_field(field: &'static str) -> Self {
         let error = Self::new(format_args!("duplicate field `{field}`"));
         refusals::note_duplicate();
@@ -239,6 +244,7 @@ pub const BYTES_HINT: &str =
 
 /// Tag 55799, which other decoders skip.
 const READABLE: &[u8] = b"\xD9\xD9\xF7";
+const TRUE: u8 = 0xF5;
 const NULL: u8 = 0xF6;
 const BREAK: u8 = 0xFF;
 /// The tag before the contents of a `Some` that would otherwise be read as a `None`. No other value has it, so it is

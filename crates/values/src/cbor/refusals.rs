@@ -22,6 +22,10 @@ pub(crate) struct Refusals {
     pub(super) of_enum: Vec<Refusal>,
     /// What each type expects that has rejected [`STAND_IN`].
     pub(crate) readers: Vec<String>,
+    /// What the last type that has rejected a boolean expects, and the `count` with that error.
+    pub(super) of_boolean: Option<(String, usize)>,
+    /// An enum has got a name that none of its variants has.
+    pub(super) has_unknown_variant: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -78,8 +82,12 @@ pub(super) fn note_unexpected(item: Unexpected<'_>, expected: &dyn Expected, is_
             }
         }
         Unexpected::Map => refusals.explain(Refusal::NoMap(expected.to_string())),
-        Unexpected::Bool(_) if Reader::of(&expected.to_string()) == Some(Reader::FieldName) => {
-            refusals.explain(Refusal::NoName);
+        Unexpected::Bool(_) => {
+            let expected = expected.to_string();
+            if Reader::of(&expected) == Some(Reader::FieldName) {
+                refusals.explain(Refusal::NoName);
+            }
+            refusals.of_boolean = Some((expected, refusals.count));
         }
         _ => {}
     });
@@ -93,6 +101,10 @@ pub(super) fn note_reader(expected: &dyn Expected) {
 
 pub(super) fn note_duplicate() {
     note(|refusals| refusals.explain(Refusal::Duplicate));
+}
+
+pub(super) fn note_unknown_variant() {
+    note(|refusals| refusals.has_unknown_variant = true);
 }
 
 impl Refusals {

@@ -2,75 +2,128 @@
 //!
 //! A [trial](refusals) replaces one item with a stand-in, and the item's *readers* say what they expect. They are the same for all items
 //! in one *place*, which is a hash of the fields and tags that lead there. So a thread needs one trial for each place.
+//!
+//! A value may have as many places as items, as a flattened map or a tree has. It is then searched in [excerpts](Excerpt), whose trials are short.
 
 use std::any::TypeId;
-use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
-
-use cbor4ii::core::dec::IgnoredAny;
+use std::thread::LocalKey;
 
 use super::decoder::{Decoder, LIST, MAP, TEXT};
+use super::excerpt::{Excerpt, Item, Required, has_suspect, parts_of};
 use crate::assumptions::Wording;
-use crate::cbor::BREAK;
+use crate::cbor::TRUE;
 use crate::cbor::numbers::Number;
 use crate::cbor::refusals::{self, Refusals, STAND_IN};
 use crate::hash::{hash, mix};
 use crate::learned::Reader;
 use crate::memo::{self, Memo};
 
-/// A value that its type has read.
-pub(super) struct Search<'a> {
-    pub(super) cbor: &'a [u8],
-    /// Where the items begin that some reader would round, in ascending order.
-    pub(super) suspects: Vec<usize>,
-    /// The type has discarded an error, so the first reader of an item may not have got it.
+/// A type that has read a value.
+pub(super) struct Type<'a> {
+    /// That of a whole value. It tells the type from all others.
+    pub(super) place: u64,
+    /// It has discarded an error, so the first reader of an item may not have got it.
     pub(super) has_recovered: bool,
-    /// Reads any bytes as that type. Returns whether they fit, and how many it has read.
+    /// Reads any bytes as this type. Returns whether they fit, and how many it has read.
     pub(super) read: &'a dyn Fn(&[u8]) -> (bool, usize),
-    pub(super) spent_bytes: usize,
 }
 
-type Item = Range<usize>;
+impl Type<'_> {
+    /// `suspects` has the starts of the items that some reader would round, in ascending order.
+    pub(super) fn rounds_any(&self, cbor: &[u8], suspects: &[usize]) -> bool {
+        match Search::new(self, cbor, suspects, WHOLE_TRIAL_BYTES_MAX).next_rounded() {
+            Ok(rounded) => rounded.is_some(),
+            Err(Exhausted) => self.rounds_in_excerpts(cbor, suspects),
+        }
+    }
 
-impl Search<'_> {
-    /// `of_type` tells the type from all others.
-    pub(super) fn finds_rounded(&mut self, of_type: u64) -> bool {
-        let mut pending = vec![(0..self.cbor.len(), of_type)];
-        while let Some((item, place)) = pending.pop() {
-            let next = self.suspects.partition_point(|start| *start < item.start);
-            if !self.suspects.get(next).is_some_and(|start| item.contains(start)) {
-                continue;
-            }
-            match self.parts(&item, place) {
-                Some(parts) => pending.extend(parts.into_iter().rev()),
-                None if self.is_rounded(&item, place) => return true,
-                None => {}
+    /// Halves the suspects until few are left, and cuts the value down to each half.
+    fn rounds_in_excerpts(&self, cbor: &[u8], suspects: &[usize]) -> bool {
+        let mut whole = Search::new(self, cbor, suspects, usize::MAX);
+        let mut required = Required::new();
+        // Each with the position of its first suspect among all.
+        let mut pending = vec![(Excerpt { cbor: cbor.to_vec(), suspects: suspects.to_vec() }, 0)];
+        while let Some((longer, first)) = pending.pop() {
+            let errors = self.watch(&longer.cbor).1.count;
+            let fits = |cbor: &[u8]| matches!(self.watch(cbor), ((true, _), trial) if trial.count <= errors);
+            let count = longer.suspects.len().div_ceil(2);
+            for (half, first) in longer.suspects.chunks(count).zip([first, first + count]) {
+                let excerpt = Excerpt::of(&longer.cbor, half, &fits, &mut required);
+                if half.len() > EXCERPT_SUSPECTS_MAX {
+                    pending.push((excerpt, first));
+                    continue;
+                }
+                let mut search = Search::new(self, &excerpt.cbor, &excerpt.suspects, usize::MAX);
+                while let Some(item) = search.next_rounded().expect(UNLIMITED) {
+                    // A shorter list may fit another variant of an untagged enum, so only the whole value is rejected.
+                    let start =
+                        suspects[first + excerpt.suspects.partition_point(|start| *start < item.start)];
+                    if whole.is_rounded(&(start..start + item.len())).expect(UNLIMITED) {
+                        return true;
+                    }
+                }
             }
         }
         false
     }
 
-    /// The elements of a list, or the keys and values of a map, with their places. `None` for a scalar.
-    fn parts(&mut self, item: &Item, place: u64) -> Option<Vec<(Item, u64)>> {
-        let mut decoder = Decoder::new(&self.cbor[item.clone()]);
-        let major = decoder.major().filter(|major| [LIST, MAP].contains(major))?;
-        decoder.entries(major, None).ok()?;
-        let parts = Vec::from_iter(std::iter::from_fn(|| {
-            let start = item.end - decoder.rest.len();
-            decoder.major().filter(|_| decoder.rest != [BREAK])?;
-            decoder.item::<IgnoredAny>("any type").ok()?;
-            Some(start..item.end - decoder.rest.len())
-        }));
-        let readers = self.readers(item, place);
+    /// The result of `read`, and the errors that it has built.
+    fn watch(&self, cbor: &[u8]) -> ((bool, usize), Refusals) {
+        // A type may unwrap an error.
+        refusals::watch(|| {
+            catch_unwind(AssertUnwindSafe(|| (self.read)(cbor))).unwrap_or((false, cbor.len()))
+        })
+    }
+}
+
+struct Search<'a> {
+    of_type: &'a Type<'a>,
+    cbor: &'a [u8],
+    suspects: &'a [usize],
+    /// The items that are left, with their places. The next one is the last.
+    pending: Vec<(Item, u64)>,
+    /// How many its trials may still read.
+    bytes_left: usize,
+}
+
+/// A search has no bytes left for a trial that it needs.
+#[derive(Debug)]
+struct Exhausted;
+
+impl<'a> Search<'a> {
+    fn new(of_type: &'a Type<'a>, cbor: &'a [u8], suspects: &'a [usize], bytes_left: usize) -> Self {
+        Self { of_type, cbor, suspects, pending: vec![(0..cbor.len(), of_type.place)], bytes_left }
+    }
+
+    fn next_rounded(&mut self) -> Result<Option<Item>, Exhausted> {
+        while let Some((item, place)) = self.pending.pop() {
+            if !has_suspect(self.suspects, &item) {
+                continue;
+            }
+            if let Some(parts) = parts_of(self.cbor, &item) {
+                let parts = self.placed(&item, &parts, place)?;
+                self.pending.extend(parts.into_iter().rev());
+            } else if self.may_be_rounded(&item, place)? && self.is_rounded(&item)? {
+                return Ok(Some(item));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The parts of a list or a map, with their places.
+    fn placed(&mut self, item: &Item, parts: &[Item], place: u64) -> Result<Vec<(Item, u64)>, Exhausted> {
+        let readers = self.readers(item, place)?;
         if !readers.is_empty() && readers.iter().all(|reader| Reader::of(reader) == Some(Reader::AnyJson)) {
-            return Some(Vec::new());
+            return Ok(Vec::new());
         }
         let is_collection = !readers.is_empty()
             && readers.iter().all(|reader| Wording::of(reader).is_some_and(Wording::is_collection));
+        let major = self.cbor[item.start] >> 5;
         let mut place = mix(place, major.into());
         if major == MAP && !is_collection {
-            place = self.with_variant(&parts, place);
+            place = self.with_variant(parts, place)?;
         }
         let step = |position: usize| match (major, is_collection) {
             (LIST, true) => 0,
@@ -78,73 +131,102 @@ impl Search<'_> {
             (_, false) if position % 2 == 1 => hash(&self.cbor[parts[position - 1].clone()]),
             _ => position as u64 % 2,
         };
-        Some(
-            parts
-                .iter()
-                .enumerate()
-                .map(|(position, part)| (part.clone(), mix(place, step(position))))
-                .collect(),
-        )
+        Ok(parts
+            .iter()
+            .enumerate()
+            .map(|(position, part)| (part.clone(), mix(place, step(position))))
+            .collect())
     }
 
     /// Adds what may choose the variant of a struct: its tags, and the fields of an untagged one.
-    fn with_variant(&mut self, parts: &[Item], mut place: u64) -> u64 {
+    fn with_variant(&mut self, parts: &[Item], mut place: u64) -> Result<u64, Exhausted> {
+        thread_local!(static TAGS: Memo<bool> = const { Memo::new() });
         for [key, value] in parts.as_chunks::<2>().0 {
             let field = mix(place, hash(&self.cbor[key.clone()]));
             let major = self.cbor[value.start] >> 5;
-            if major == TEXT && self.readers(value, field).iter().all(|reader| reads_tag(reader)) {
+            if major == TEXT && remembered(&TAGS, field, || self.may_be_tag(value))? {
                 place = mix(field, hash(&self.cbor[value.clone()]));
-            } else if self.has_recovered {
+            } else if self.of_type.has_recovered {
                 place = mix(field, major.into());
             }
         }
-        place
+        Ok(place)
     }
 
-    fn is_rounded(&mut self, item: &Item, place: u64) -> bool {
-        let bytes = &self.cbor[item.clone()];
-        let number = (bytes[0] >> 5 != TEXT).then(|| Decoder::new(bytes).number().ok()).flatten();
-        let readers = self.readers(item, place);
-        if readers.iter().find_map(|reader| rounds(reader, number)) != Some(true) {
-            return false;
+    /// Whether another text in this place may choose another variant.
+    fn may_be_tag(&mut self, text: &Item) -> Result<bool, Exhausted> {
+        let (_, trial) = self.trial(text, STAND_IN)?;
+        if !trial.readers.is_empty() {
+            return Ok(trial.readers.iter().all(|reader| reads_tag(reader)));
         }
-        // Only a trial of this very item rejects it.
-        let Some((fits, trial)) = self.trial(item) else { return false };
-        let errors = refusals::watch(|| (self.read)(self.cbor)).1.count;
-        self.spent_bytes += self.cbor.len();
+        if trial.has_unknown_variant {
+            return Ok(true);
+        }
+        // An id or a time may parse bytes, and a tag with `#[serde(other)]` accepts them. Each says what it expects of a boolean.
+        let (fits, trial) = self.trial(text, &[TRUE])?;
+        Ok(match trial.of_boolean {
+            // Unless its error ends the reading, a text that it rejects leads to the next variant of an untagged enum.
+            Some((reader, count)) => reads_tag(&reader) || fits || count < trial.count,
+            // Only a field that nobody reads accepts both.
+            None => !fits,
+        })
+    }
+
+    fn may_be_rounded(&mut self, item: &Item, place: u64) -> Result<bool, Exhausted> {
+        let number = self.number(item);
+        Ok(self.readers(item, place)?.iter().find_map(|reader| rounds(reader, number)) == Some(true))
+    }
+
+    /// Only a trial of this very item rejects it.
+    fn is_rounded(&mut self, item: &Item) -> Result<bool, Exhausted> {
+        let number = self.number(item);
+        let (fits, trial) = self.trial(item, STAND_IN)?;
+        let errors = self.read(self.cbor)?.1.count;
         if fits && trial.count <= errors {
-            return false;
+            return Ok(false);
         }
         // Each reader before the one that has got the item belongs to a variant that has failed.
         let possible = trial.readers.iter().take(errors + 1);
         let verdicts = Vec::from_iter(possible.filter_map(|reader| rounds(reader, number)));
-        !verdicts.is_empty() && !verdicts.contains(&false)
+        Ok(!verdicts.is_empty() && !verdicts.contains(&false))
     }
 
-    fn readers(&mut self, item: &Item, place: u64) -> Rc<[String]> {
+    fn number(&self, item: &Item) -> Option<Number> {
+        let bytes = &self.cbor[item.clone()];
+        (bytes[0] >> 5 != TEXT).then(|| Decoder::new(bytes).number().ok()).flatten()
+    }
+
+    fn readers(&mut self, item: &Item, place: u64) -> Result<Rc<[String]>, Exhausted> {
         thread_local!(static READERS: Memo<Rc<[String]>> = const { Memo::new() });
-        let key = (TypeId::of::<()>(), place);
-        if let Some(readers) = memo::get(&READERS, key) {
-            return readers;
-        }
-        let Some((_, trial)) = self.trial(item) else { return Rc::default() };
-        let readers = Rc::from(trial.readers);
-        memo::insert(&READERS, key, Rc::clone(&readers));
-        readers
+        remembered(&READERS, place, || Ok(self.trial(item, STAND_IN)?.1.readers.into()))
     }
 
-    /// With whether the value still fits. `None` beyond the limit.
-    fn trial(&mut self, item: &Item) -> Option<(bool, Refusals)> {
-        if self.spent_bytes >= TRIAL_BYTES_MAX {
-            return None;
-        }
-        let cbor = [&self.cbor[..item.start], STAND_IN, &self.cbor[item.end..]].concat();
-        // A type may unwrap an error.
-        let (outcome, refusals) = refusals::watch(|| catch_unwind(AssertUnwindSafe(|| (self.read)(&cbor))));
-        let (fits, bytes) = outcome.unwrap_or((false, cbor.len()));
-        self.spent_bytes += bytes;
-        Some((fits, refusals))
+    /// With whether the value still fits.
+    fn trial(&mut self, item: &Item, stand_in: &[u8]) -> Result<(bool, Refusals), Exhausted> {
+        self.read(&[&self.cbor[..item.start], stand_in, &self.cbor[item.end..]].concat())
     }
+
+    fn read(&mut self, cbor: &[u8]) -> Result<(bool, Refusals), Exhausted> {
+        if self.bytes_left == 0 {
+            return Err(Exhausted);
+        }
+        let ((fits, bytes), refusals) = self.of_type.watch(cbor);
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        Ok((fits, refusals))
+    }
+}
+
+/// What this thread knows of a place. `find` runs the trials if it knows nothing.
+fn remembered<V: Clone>(
+    memo: &'static LocalKey<Memo<V>>,
+    place: u64,
+    find: impl FnOnce() -> Result<V, Exhausted>,
+) -> Result<V, Exhausted> {
+    let key = (TypeId::of::<()>(), place);
+    if let Some(known) = memo::get(memo, key) {
+        return Ok(known);
+    }
+    find().inspect(|found| memo::insert(memo, key, found.clone()))
 }
 
 /// `None` if the reader rejects the item. Without a `number` that is a text which is too long for a `Decimal`.
@@ -164,5 +246,11 @@ fn reads_tag(reader: &str) -> bool {
     Reader::of(reader) == Some(Reader::VariantName) || Wording::of(reader) == Some(Wording::Enum)
 }
 
-/// Otherwise a flattened map with thousands of keys would take quadratic time.
-const TRIAL_BYTES_MAX: usize = 8 << 20;
+/// Beyond it, a search starts again in excerpts. Otherwise a flattened map with thousands of keys would take quadratic time.
+const WHOLE_TRIAL_BYTES_MAX: usize = 8 << 20;
+/// With fewer, cutting an excerpt costs more than it saves.
+const EXCERPT_SUSPECTS_MAX: usize = 8;
+const UNLIMITED: &str = "no search reads `usize::MAX` bytes";
+
+#[cfg(test)]
+mod tests;

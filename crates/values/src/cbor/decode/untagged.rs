@@ -13,7 +13,7 @@ use cbor4ii::core::types::Map;
 use super::decoder::{Decoder, MAP, NEGATIVE, UNSIGNED};
 use crate::assumptions::without_variant;
 use crate::cbor::refusals::{self, Refusal};
-use crate::cbor::{BREAK, Error, NULL};
+use crate::cbor::{BREAK, Error, NULL, TRUE};
 use crate::hash::{hash, mix};
 use crate::learned::Reader;
 use crate::memo::{self, Memo};
@@ -189,7 +189,6 @@ fn class(item: &[u8]) -> u64 {
 }
 
 const OPEN_MAP: u8 = 0xBF;
-const TRUE: u8 = 0xF5;
 /// No item begins with it, so a trial ends after its enum.
 const MALFORMED: u8 = 0x1C;
 /// Otherwise a value with thousands of different sets of keys could take quadratic time.
