@@ -30,6 +30,7 @@
 //! | bytes, chrono, uuid | their visitors reject a sample without a panic, and accept those of `sample_text` | which fields a signature calls optional |
 //! | chrono, jiff, uuid | their types have the paths in `key_text` and `is_id_or_time_zone` | the order of dates beyond the years 0 to 9999, and whether a hand-written `impl SortKey` is checked |
 //! | chrono, jiff | their types have the paths in `time_kind` | whether an import reads other spellings of their times |
+//! | jiff, uuid | their errors have the words in `expects_id_or_time` | how long the search for rounded numbers takes |
 //! | hash maps of other crates | they end in `HashMap` or `HashSet`, and a fixed hasher has a name in `needs_sorting` | the order of their entries |
 //!
 //! Workflow journals that began below version 6 of the store hash the JSON text of their inputs. They assume that each build prints
@@ -142,6 +143,22 @@ impl Wording {
     pub(crate) fn rejects_maps_and_scalars(self) -> bool {
         matches!(self, Self::Boolean | Self::List | Self::Tuple | Self::Unit)
     }
+}
+
+/// Whether a type that expects this is a UUID, or a time of jiff. Both parse bytes, unlike a `String` or a time of chrono.
+pub(crate) fn expects_id_or_time(expected: &str) -> bool {
+    let of_jiff = [
+        "a date string",
+        "a datetime string",
+        "a signed duration string",
+        "a span duration string",
+        "a time string",
+        "a timestamp string",
+        "a zoned datetime string",
+        "an ISO 8601 week date string",
+        "an unsigned duration string",
+    ];
+    expected.contains("UUID string") || of_jiff.contains(&expected)
 }
 
 /// What a variant of an untagged enum expects, without the name that a unit or tuple variant adds.

@@ -12,7 +12,7 @@ use std::thread::LocalKey;
 
 use super::decoder::{Decoder, LIST, MAP, TEXT};
 use super::excerpt::{Excerpt, Item, Required, has_suspect, parts_of};
-use crate::assumptions::Wording;
+use crate::assumptions::{Wording, expects_id_or_time};
 use crate::cbor::TRUE;
 use crate::cbor::numbers::Number;
 use crate::cbor::refusals::{self, Refusals, STAND_IN};
@@ -153,23 +153,26 @@ impl<'a> Search<'a> {
         Ok(place)
     }
 
-    /// Whether another text in this place may choose another variant.
+    /// Whether another text in this place may choose another variant. In doubt it may, which only costs time.
     fn may_be_tag(&mut self, text: &Item) -> Result<bool, Exhausted> {
-        let (_, trial) = self.trial(text, STAND_IN)?;
-        if !trial.readers.is_empty() {
-            return Ok(trial.readers.iter().all(|reader| reads_tag(reader)));
+        let (fits_bytes, with_bytes) = self.trial(text, STAND_IN)?;
+        if !with_bytes.readers.is_empty() {
+            return Ok(with_bytes.readers.iter().all(|reader| reads_tag(reader)));
         }
-        if trial.has_unknown_variant {
+        if with_bytes.has_unknown_variant {
             return Ok(true);
         }
-        // An id or a time may parse bytes, and a tag with `#[serde(other)]` accepts them. Each says what it expects of a boolean.
+        // An id, a time or a tag may parse bytes, and then says only of a boolean what it expects.
         let (fits, trial) = self.trial(text, &[TRUE])?;
-        Ok(match trial.of_boolean {
-            // Unless its error ends the reading, a text that it rejects leads to the next variant of an untagged enum.
-            Some((reader, count)) => reads_tag(&reader) || fits || count < trial.count,
-            // Only a field that nobody reads accepts both.
-            None => !fits,
-        })
+        // Unless its error ends the reading, a text that an id rejects leads to the next variant of an untagged enum.
+        let ends_reading = |count| !fits && count == trial.count;
+        let is_id_or_time = trial
+            .of_boolean
+            .is_some_and(|(reader, count)| expects_id_or_time(&reader) && ends_reading(count));
+        // After a discarded error, another map in this place may have a variant that reads the text.
+        let is_unread =
+            !self.of_type.has_recovered && fits_bytes && fits && with_bytes.count + trial.count == 0;
+        Ok(!is_id_or_time && !is_unread)
     }
 
     fn may_be_rounded(&mut self, item: &Item, place: u64) -> Result<bool, Exhausted> {

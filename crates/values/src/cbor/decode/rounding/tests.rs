@@ -1,3 +1,5 @@
+mod tags;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
