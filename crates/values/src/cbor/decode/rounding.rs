@@ -8,7 +8,6 @@
 use std::any::TypeId;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
-use std::thread::LocalKey;
 
 use super::decoder::{Decoder, LIST, MAP, TEXT};
 use super::excerpt::{Excerpt, Item, Required, has_suspect, parts_of};
@@ -88,6 +87,15 @@ struct Search<'a> {
     bytes_left: usize,
 }
 
+/// A field of a map that may be its tag.
+struct Text {
+    /// The hash of its name.
+    key: u64,
+    item: Item,
+    /// A trial has shown that it is data in this map.
+    is_tried: bool,
+}
+
 /// A search has no bytes left for a trial that it needs.
 #[derive(Debug)]
 struct Exhausted;
@@ -140,17 +148,47 @@ impl<'a> Search<'a> {
 
     /// Adds what may choose the variant of a struct: its tags, and the fields of an untagged one.
     fn with_variant(&mut self, parts: &[Item], mut place: u64) -> Result<u64, Exhausted> {
-        thread_local!(static TAGS: Memo<bool> = const { Memo::new() });
+        let mut texts = Vec::new();
         for [key, value] in parts.as_chunks::<2>().0 {
-            let field = mix(place, hash(&self.cbor[key.clone()]));
+            let key = hash(&self.cbor[key.clone()]);
             let major = self.cbor[value.start] >> 5;
-            if major == TEXT && remembered(&TAGS, field, || self.may_be_tag(value))? {
-                place = mix(field, hash(&self.cbor[value.clone()]));
-            } else if self.of_type.has_recovered {
-                place = mix(field, major.into());
+            if self.of_type.has_recovered {
+                place = mix(mix(place, key), major.into());
+            }
+            if major == TEXT {
+                texts.push(Text { key, item: value.clone(), is_tried: false });
             }
         }
+        while let Some(position) = self.next_tag(&mut texts, place)? {
+            let tag = texts.remove(position);
+            place = mix(mix(place, tag.key), hash(&self.cbor[tag.item]));
+        }
         Ok(place)
+    }
+
+    /// The position of a further tag among the texts of a map. `place` has its other tags.
+    ///
+    /// An id of one variant may be a nested tag in another. So a text is remembered as data only in the place that has all tags.
+    fn next_tag(&mut self, texts: &mut [Text], place: u64) -> Result<Option<usize>, Exhausted> {
+        thread_local!(static TAGS: Memo<bool> = const { Memo::new() });
+        let field = |text: &Text| (TypeId::of::<()>(), mix(place, text.key));
+        if let Some(position) = texts.iter().position(|text| memo::get(&TAGS, field(text)) == Some(true)) {
+            return Ok(Some(position));
+        }
+        for (position, text) in texts.iter_mut().enumerate() {
+            if text.is_tried || memo::get(&TAGS, field(text)).is_some() {
+                continue;
+            }
+            if self.may_be_tag(&text.item)? {
+                memo::insert(&TAGS, field(text), true);
+                return Ok(Some(position));
+            }
+            text.is_tried = true;
+        }
+        for text in texts.iter().filter(|text| text.is_tried) {
+            memo::insert(&TAGS, field(text), false);
+        }
+        Ok(None)
     }
 
     /// Whether another text in this place may choose another variant. In doubt it may, which only costs time.
@@ -201,7 +239,13 @@ impl<'a> Search<'a> {
 
     fn readers(&mut self, item: &Item, place: u64) -> Result<Rc<[String]>, Exhausted> {
         thread_local!(static READERS: Memo<Rc<[String]>> = const { Memo::new() });
-        remembered(&READERS, place, || Ok(self.trial(item, STAND_IN)?.1.readers.into()))
+        let key = (TypeId::of::<()>(), place);
+        if let Some(readers) = memo::get(&READERS, key) {
+            return Ok(readers);
+        }
+        let readers = Rc::from(self.trial(item, STAND_IN)?.1.readers);
+        memo::insert(&READERS, key, Rc::clone(&readers));
+        Ok(readers)
     }
 
     /// With whether the value still fits.
@@ -217,19 +261,6 @@ impl<'a> Search<'a> {
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
         Ok((fits, refusals))
     }
-}
-
-/// What this thread knows of a place. `find` runs the trials if it knows nothing.
-fn remembered<V: Clone>(
-    memo: &'static LocalKey<Memo<V>>,
-    place: u64,
-    find: impl FnOnce() -> Result<V, Exhausted>,
-) -> Result<V, Exhausted> {
-    let key = (TypeId::of::<()>(), place);
-    if let Some(known) = memo::get(memo, key) {
-        return Ok(known);
-    }
-    find().inspect(|found| memo::insert(memo, key, found.clone()))
 }
 
 /// `None` if the reader rejects the item. Without a `number` that is a text which is too long for a `Decimal`.

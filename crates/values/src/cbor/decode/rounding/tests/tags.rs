@@ -123,3 +123,37 @@ fn each_kind_of_id_and_time_takes_linear_work() {
     assert!(is_linear(|number| zoned(number).date()) && is_linear(|number| zoned(number).time()));
     assert!(is_linear(jiff::SignedDuration::from_secs) && is_linear(|number| jiff::Span::new().days(number)));
 }
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Outer {
+    WithId { id: Uuid, value: f64 },
+    WithoutId { value: f64 },
+    Nested(Inner),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "id")]
+enum Inner {
+    Wide { value: f64 },
+    Narrow { value: f32 },
+}
+
+/// The key `id` comes before `type`. The search first meets it in this variant.
+fn finds_nested_tag_after(variant: &str) -> bool {
+    let outer = |id: &str, kind| json!({"id": id, "type": kind, "value": LONG});
+    let events =
+        [outer(&Uuid::max().to_string(), variant), outer("Wide", "Nested"), outer("Narrow", "Nested")];
+    assert!(!rounds::<Vec<Outer>>(&&events[..2]));
+    rounds::<Vec<Outer>>(&events)
+}
+
+#[test]
+fn a_nested_tag_is_found_where_another_variant_has_an_id() {
+    assert!(finds_nested_tag_after("WithId"));
+}
+
+#[test]
+fn a_nested_tag_is_found_where_another_variant_reads_nothing() {
+    assert!(finds_nested_tag_after("WithoutId"));
+}
