@@ -57,8 +57,9 @@ impl Type<'_> {
                 let mut search = Search::new(self, &excerpt.cbor, &excerpt.suspects, usize::MAX);
                 while let Some(item) = search.next_rounded().expect(UNLIMITED) {
                     // A shorter list may fit another variant of an untagged enum, so only the whole value is rejected.
-                    let start =
-                        suspects[first + excerpt.suspects.partition_point(|start| *start < item.start)];
+                    let position = excerpt.suspects.partition_point(|start| *start < item.start);
+                    // The mark of a `Some` may lie between the starts of the item and its suspect.
+                    let start = suspects[first + position] - (excerpt.suspects[position] - item.start);
                     if whole.is_rounded(&(start..start + item.len())).expect(UNLIMITED) {
                         return true;
                     }

@@ -103,11 +103,14 @@ fn rounds<T: DeserializeOwned>(value: &impl Serialize) -> bool {
     read.inspect_err(|error| assert!(error.to_string().contains("rounded"), "{error}")).is_err()
 }
 
-/// With the bytes that the search has read. It has a new thread, which remembers no place.
 fn rounds_in_excerpts<T: DeserializeOwned>(value: &impl Serialize) -> (bool, usize) {
-    let cbor = encode(value).unwrap();
+    search_excerpts::<T>(&encode(value).unwrap())
+}
+
+/// With the bytes that the search has read. It has a new thread, which remembers no place.
+fn search_excerpts<T: DeserializeOwned>(cbor: &[u8]) -> (bool, usize) {
     let search = || {
-        let mut decoder = Decoder { suspects: Some(Vec::new()), ..Decoder::new(&cbor) };
+        let mut decoder = Decoder { suspects: Some(Vec::new()), ..Decoder::new(cbor) };
         decoder.whole(Form::Compact, &mut None::<T>, Attempt::Trial).unwrap();
         let suspects = Vec::from_iter(decoder.suspects.unwrap().iter().map(|to_end| cbor.len() - to_end));
         let spent = Cell::new(0);
@@ -116,7 +119,7 @@ fn rounds_in_excerpts<T: DeserializeOwned>(value: &impl Serialize) -> (bool, usi
             (Decoder::new(bytes).whole(Form::Compact, &mut None::<T>, Attempt::Trial).is_ok(), bytes.len())
         };
         let of_type = Type { place: 0, has_recovered: decoder.ignored.has_recovered, read: &read };
-        (!suspects.is_empty() && of_type.rounds_in_excerpts(&cbor, &suspects), spent.get())
+        (!suspects.is_empty() && of_type.rounds_in_excerpts(cbor, &suspects), spent.get())
     };
     std::thread::scope(|scope| scope.spawn(search).join().unwrap())
 }
@@ -217,6 +220,15 @@ fn a_number_beyond_the_trials_of_the_whole_value_is_found() {
     };
     assert!(rounds::<Flat<Gauges>>(&value(LONG)));
     assert!(!rounds::<Flat<Gauges>>(&value(0.5)));
+}
+
+#[test]
+fn an_excerpt_finds_a_number_behind_the_mark_of_an_option() {
+    type Priced = Flat<Reading<(), Option<rust_decimal::Decimal>>>;
+    let mut cbor = encode(&json!({"id": null, "name": "", "value": 1e-40})).unwrap();
+    let number = cbor.len() - encode(&1e-40).unwrap().len();
+    cbor.splice(number..number, crate::cbor::SOME.iter().copied());
+    assert!(search_excerpts::<Priced>(&cbor).0);
 }
 
 /// An `f32` rounds it.
