@@ -34,12 +34,12 @@ struct Cut {
 
 impl Excerpt {
     /// `suspects` has the starts of the items to keep. `fits` says whether the type reads a shorter value.
-    pub(super) fn of(
+    pub(super) fn of<E>(
         cbor: &[u8],
         suspects: &[usize],
-        fits: &dyn Fn(&[u8]) -> bool,
+        fits: &dyn Fn(&[u8]) -> Result<bool, E>,
         required: &mut Required,
-    ) -> Self {
+    ) -> Result<Self, E> {
         let mut possible = possible_cuts(cbor, suspects);
         possible.retain(|cut| !required.contains(&hash(&cbor[cut.part.clone()])));
         // A bisection finds the few that do not fit.
@@ -47,7 +47,7 @@ impl Excerpt {
         let mut groups = vec![&possible[..]];
         while let Some(group) = groups.pop() {
             cuts.extend_from_slice(group);
-            if group.is_empty() || fits(&shortened(cbor, &cuts)) {
+            if group.is_empty() || fits(&shortened(cbor, &cuts))? {
                 continue;
             }
             cuts.truncate(cuts.len() - group.len());
@@ -57,7 +57,7 @@ impl Excerpt {
                 groups.extend(group.chunks(group.len().div_ceil(2)).rev());
             }
         }
-        Self { cbor: shortened(cbor, &cuts), suspects: moved(suspects, &cuts) }
+        Ok(Self { cbor: shortened(cbor, &cuts), suspects: moved(suspects, &cuts) })
     }
 }
 

@@ -6,6 +6,7 @@
 //! A value may have as many places as items, as a flattened map or a tree has. It is then searched in [excerpts](Excerpt), whose trials are short.
 
 use std::any::TypeId;
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
@@ -32,49 +33,63 @@ pub(super) struct Type<'a> {
 impl Type<'_> {
     /// `suspects` has the starts of the items that some reader would round, in ascending order.
     pub(super) fn rounds_any(&self, cbor: &[u8], suspects: &[usize]) -> bool {
-        match Search::new(self, cbor, suspects, WHOLE_TRIAL_BYTES_MAX).next_rounded() {
-            Ok(rounded) => rounded.is_some(),
-            Err(Exhausted) => self.rounds_in_excerpts(cbor, suspects),
+        let bytes_left = Cell::new(WHOLE_TRIAL_BYTES_MAX);
+        if let Ok(rounded) = Search::new(self, cbor, suspects, &bytes_left).next_rounded() {
+            return rounded.is_some();
         }
+        bytes_left.set(cbor.len().saturating_mul(EXCERPT_READINGS_MAX).max(EXCERPT_TRIAL_BYTES_MIN));
+        // An error at the limit would make a stored value unreadable for the build that wrote it.
+        self.rounds_in_excerpts(cbor, suspects, &bytes_left).unwrap_or(false)
     }
 
     /// Halves the suspects until few are left, and cuts the value down to each half.
-    fn rounds_in_excerpts(&self, cbor: &[u8], suspects: &[usize]) -> bool {
-        let mut whole = Search::new(self, cbor, suspects, usize::MAX);
+    fn rounds_in_excerpts(
+        &self,
+        cbor: &[u8],
+        suspects: &[usize],
+        bytes_left: &Cell<usize>,
+    ) -> Result<bool, Exhausted> {
+        let mut whole = Search::new(self, cbor, suspects, bytes_left);
         let mut required = Required::new();
-        // Each with the position of its first suspect among all.
+        // Each with the position of its first suspect among all. The next one is the last.
         let mut pending = vec![(Excerpt { cbor: cbor.to_vec(), suspects: suspects.to_vec() }, 0)];
         while let Some((longer, first)) = pending.pop() {
-            let errors = self.watch(&longer.cbor).1.count;
-            let fits = |cbor: &[u8]| matches!(self.watch(cbor), ((true, _), trial) if trial.count <= errors);
+            let errors = self.watch(&longer.cbor, bytes_left)?.1.count;
+            let fits =
+                |cbor: &[u8]| self.watch(cbor, bytes_left).map(|(fits, trial)| fits && trial.count <= errors);
             let count = longer.suspects.len().div_ceil(2);
+            let earlier = pending.len();
             for (half, first) in longer.suspects.chunks(count).zip([first, first + count]) {
-                let excerpt = Excerpt::of(&longer.cbor, half, &fits, &mut required);
+                let excerpt = Excerpt::of(&longer.cbor, half, &fits, &mut required)?;
                 if half.len() > EXCERPT_SUSPECTS_MAX {
-                    pending.push((excerpt, first));
+                    pending.insert(earlier, (excerpt, first));
                     continue;
                 }
-                let mut search = Search::new(self, &excerpt.cbor, &excerpt.suspects, usize::MAX);
-                while let Some(item) = search.next_rounded().expect(UNLIMITED) {
+                let mut search = Search::new(self, &excerpt.cbor, &excerpt.suspects, bytes_left);
+                while let Some(item) = search.next_rounded()? {
                     // A shorter list may fit another variant of an untagged enum, so only the whole value is rejected.
                     let position = excerpt.suspects.partition_point(|start| *start < item.start);
                     // The mark of a `Some` may lie between the starts of the item and its suspect.
                     let start = suspects[first + position] - (excerpt.suspects[position] - item.start);
-                    if whole.is_rounded(&(start..start + item.len())).expect(UNLIMITED) {
-                        return true;
+                    if whole.is_rounded(&(start..start + item.len()))? {
+                        return Ok(true);
                     }
                 }
             }
         }
-        false
+        Ok(false)
     }
 
-    /// The result of `read`, and the errors that it has built.
-    fn watch(&self, cbor: &[u8]) -> ((bool, usize), Refusals) {
+    /// Whether the bytes fit, and the errors that `read` has built.
+    fn watch(&self, cbor: &[u8], bytes_left: &Cell<usize>) -> Result<(bool, Refusals), Exhausted> {
+        if bytes_left.get() == 0 {
+            return Err(Exhausted);
+        }
         // A type may unwrap an error.
-        refusals::watch(|| {
-            catch_unwind(AssertUnwindSafe(|| (self.read)(cbor))).unwrap_or((false, cbor.len()))
-        })
+        let (outcome, refusals) = refusals::watch(|| catch_unwind(AssertUnwindSafe(|| (self.read)(cbor))));
+        let (fits, bytes) = outcome.unwrap_or((false, cbor.len()));
+        bytes_left.update(|left| left.saturating_sub(bytes));
+        Ok((fits, refusals))
     }
 }
 
@@ -85,7 +100,7 @@ struct Search<'a> {
     /// The items that are left, with their places. The next one is the last.
     pending: Vec<(Item, u64)>,
     /// How many its trials may still read.
-    bytes_left: usize,
+    bytes_left: &'a Cell<usize>,
 }
 
 /// A field of a map that may be its tag.
@@ -102,7 +117,12 @@ struct Text {
 struct Exhausted;
 
 impl<'a> Search<'a> {
-    fn new(of_type: &'a Type<'a>, cbor: &'a [u8], suspects: &'a [usize], bytes_left: usize) -> Self {
+    fn new(
+        of_type: &'a Type<'a>,
+        cbor: &'a [u8],
+        suspects: &'a [usize],
+        bytes_left: &'a Cell<usize>,
+    ) -> Self {
         Self { of_type, cbor, suspects, pending: vec![(0..cbor.len(), of_type.place)], bytes_left }
     }
 
@@ -255,12 +275,7 @@ impl<'a> Search<'a> {
     }
 
     fn read(&mut self, cbor: &[u8]) -> Result<(bool, Refusals), Exhausted> {
-        if self.bytes_left == 0 {
-            return Err(Exhausted);
-        }
-        let ((fits, bytes), refusals) = self.of_type.watch(cbor);
-        self.bytes_left = self.bytes_left.saturating_sub(bytes);
-        Ok((fits, refusals))
+        self.of_type.watch(cbor, self.bytes_left)
     }
 }
 
@@ -285,7 +300,10 @@ fn reads_tag(reader: &str) -> bool {
 const WHOLE_TRIAL_BYTES_MAX: usize = 8 << 20;
 /// With fewer, cutting an excerpt costs more than it saves.
 const EXCERPT_SUSPECTS_MAX: usize = 8;
-const UNLIMITED: &str = "no search reads `usize::MAX` bytes";
+/// How many times the length of a value its excerpts may read. Only those that stay long need more, and would take quadratic time.
+const EXCERPT_READINGS_MAX: usize = 1_024;
+/// They may always read this much, so that they get further than the trials of the whole value.
+const EXCERPT_TRIAL_BYTES_MIN: usize = 4 * WHOLE_TRIAL_BYTES_MAX;
 
 #[cfg(test)]
 mod tests;

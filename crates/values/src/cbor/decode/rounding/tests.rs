@@ -1,6 +1,5 @@
 mod tags;
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -119,7 +118,11 @@ fn search_excerpts<T: DeserializeOwned>(cbor: &[u8]) -> (bool, usize) {
             (Decoder::new(bytes).whole(Form::Compact, &mut None::<T>, Attempt::Trial).is_ok(), bytes.len())
         };
         let of_type = Type { place: 0, has_recovered: decoder.ignored.has_recovered, read: &read };
-        (!suspects.is_empty() && of_type.rounds_in_excerpts(cbor, &suspects), spent.get())
+        let bytes_left = Cell::new(cbor.len() * EXCERPT_READINGS_MAX);
+        (
+            !suspects.is_empty() && of_type.rounds_in_excerpts(cbor, &suspects, &bytes_left).unwrap(),
+            spent.get(),
+        )
     };
     std::thread::scope(|scope| scope.spawn(search).join().unwrap())
 }
@@ -229,6 +232,15 @@ fn an_excerpt_finds_a_number_behind_the_mark_of_an_option() {
     let number = cbor.len() - encode(&1e-40).unwrap().len();
     cbor.splice(number..number, crate::cbor::SOME.iter().copied());
     assert!(search_excerpts::<Priced>(&cbor).0);
+}
+
+#[test]
+fn a_search_whose_excerpts_stay_long_has_a_limit() {
+    // No cut removes the name, so each trial reads most of the value.
+    let mut value = gauges(2_000, 0.5);
+    value["name"] = json!("x".repeat(100_000));
+    let trials = reads(|| assert!(!rounds::<Counted<Flat<Gauges>>>(&value)));
+    assert!((1_000..1_500).contains(&trials), "{trials}");
 }
 
 /// An `f32` rounds it.
