@@ -36,6 +36,7 @@ pub(crate) async fn start_all(leader: Arc<Leader>) -> Result<(), Broken> {
                 seen.push(name.clone());
                 if Subject::of(&name).is_some() {
                     leader.spawn(epochs::begin(Arc::clone(&leader), name.clone(), Arc::clone(&declared)));
+                    start_upkeeps(&leader, &declared);
                 }
                 for at in 0..declared.consumers.len() {
                     leader.spawn(run(Arc::clone(&leader), name.clone(), Arc::clone(&declared), at));
@@ -46,6 +47,20 @@ pub(crate) async fn start_all(leader: Arc<Leader>) -> Result<(), Broken> {
         if streams.changed().await.is_err() {
             return Ok(());
         }
+    }
+}
+
+/// The consumer of a feed answers an empty delivery with its [upkeep](crate::Feed::mirror_with_upkeep), if it has one.
+fn start_upkeeps(leader: &Leader, declared: &Declared) {
+    for (_, consume) in &declared.consumers {
+        let Ok(upkeep) = consume(&leader.node.system, &Delivery::default()) else { continue };
+        let client = Arc::clone(&leader.node.client);
+        leader.spawn(async move {
+            // A refused build must not change the mirror.
+            client.admission.emptied().await;
+            let _ended = upkeep.await;
+            Ok(())
+        });
     }
 }
 
