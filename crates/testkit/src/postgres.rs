@@ -2,7 +2,7 @@
 //!
 //! Its programs come from PATH, or from Debian's package `postgresql`. They refuse to run as root, so root runs them as `nobody`.
 
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,6 +19,8 @@ pub struct Postgres {
     programs: PathBuf,
     is_root: bool,
     folder: PathBuf,
+    /// It is also part of the socket's name.
+    port: u16,
 }
 
 impl Postgres {
@@ -38,7 +40,7 @@ impl Postgres {
         if is_root {
             chown(&folder, Some(NOBODY), Some(NOBODY))?;
         }
-        let mut this = Self { server: None, programs: programs()?, is_root, folder };
+        let mut this = Self { server: None, programs: programs()?, is_root, folder, port: PORT };
         output(this.command("initdb").args([
             "-D",
             "data",
@@ -56,8 +58,15 @@ impl Postgres {
 
     /// Starts the server, and waits until it answers.
     pub fn start(&mut self) -> Result<()> {
+        self.start_with(PORT, &[])
+    }
+
+    /// Like [`start`](Self::start), with further settings. It uses the port only if they have `listen_addresses`.
+    pub fn start_with(&mut self, port: u16, settings: &[&str]) -> Result<()> {
+        self.port = port;
         let mut postgres = self.command("postgres");
         postgres.args(["-D", "data", "-c", "listen_addresses=", "-c", "unix_socket_permissions=0700"]);
+        postgres.args(settings.iter().flat_map(|setting| ["-c", setting]));
         self.server = Some(Process::silent(postgres.arg("-k").arg(&self.folder))?);
         until(PATIENCE, || self.query("SELECT 1").map(drop))
     }
@@ -67,6 +76,35 @@ impl Postgres {
         let mut server = self.server.take().context("it is not running")?;
         server.signal(Signal::INT)?;
         server.wait()
+    }
+
+    /// Ends the server at once and without a checkpoint. Its next start recovers as after a crash.
+    pub fn crash(&mut self) -> Result<()> {
+        let mut server = self.server.take().context("it is not running")?;
+        server.signal(Signal::QUIT)?;
+        server.wait()
+    }
+
+    /// The URL of a database, through the Unix socket.
+    #[must_use]
+    pub fn url(&self, database: &str) -> String {
+        format!(
+            "postgres:///{database}?host={}&port={}&user={}",
+            self.folder.display(),
+            self.port,
+            Self::USER
+        )
+    }
+
+    /// Writes a file of its data directory, which only the server can read.
+    pub fn write(&self, name: &str, text: &str) -> Result<()> {
+        let path = self.folder.join("data").join(name);
+        fs::write(&path, text)?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
+        if self.is_root {
+            chown(&path, Some(NOBODY), Some(NOBODY))?;
+        }
+        Ok(())
     }
 
     /// The path of its `psql`.
@@ -86,6 +124,7 @@ impl Postgres {
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new(self.programs.join(program));
         command.current_dir(&self.folder).env_clear().env("PGHOST", &self.folder).env("PGUSER", Self::USER);
+        command.env("PGPORT", self.port.to_string());
         if self.is_root {
             command.uid(NOBODY).gid(NOBODY);
         }
@@ -109,4 +148,6 @@ fn programs() -> Result<PathBuf> {
 }
 
 const PROGRAMS: [&str; 3] = ["initdb", "postgres", "psql"];
+/// The default of every client.
+const PORT: u16 = 5_432;
 const NOBODY: u32 = 65_534;
