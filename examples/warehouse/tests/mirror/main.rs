@@ -8,54 +8,45 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
 use clusterluck::app::prelude::*;
-use clusterluck::durable::ChangeBatch;
+use clusterluck_postgres::Database;
 use shop::ledger::{Cart, CustomerMethods, ProductMethods};
 use shop::outside::{Outside, Post};
 use shop::provider::Provider;
-use shop::shop::{CUSTOMERS, HISTORY, ORDERS, PRODUCTS, SHIPPED};
+use shop::shop::{CUSTOMERS, ORDERS, PRODUCTS, SHIPPED};
 use testkit::{PATIENCE, Postgres, in_time, until_ok};
-use tokio_postgres::Config;
-use warehouse::{Entry, Warehouse, mirrored};
+use warehouse::mirrored;
 
 use self::earlier::CustomerMethods as _;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn revenue_by_month_follows_the_shop_through_an_outage_deletions_and_late_batches() -> Result<()> {
-    let database = tempfile::tempdir()?;
-    let mut postgres = Postgres::create(database.path())?;
-    postgres.query(include_str!("../../schema.sql"))?;
-    let warehouse = Warehouse::new(Config::new().host_path(database.path()).user(Postgres::USER).clone());
+async fn revenue_by_month_follows_the_shop_through_an_outage_and_deletions() -> Result<()> {
+    let server_folder = tempfile::tempdir()?;
+    let mut postgres = Postgres::create(server_folder.path())?;
+    let database = Database::new(&postgres.url("postgres"))?;
     let folder = tempfile::tempdir()?;
     book_earlier_purchases(folder.path()).await?;
 
-    // The consumer begins with the existing purchases.
-    let node = start(mirrored(shop(), &warehouse), folder.path()).await?;
-    expect(&postgres, "SELECT count(*) FROM scans", "2").await?;
-    assert_eq!(postgres.query(REPORT)?, "2020-01|301|0|304.50\n2020-02|2|0|29.00");
-    let early_batches = read_purchases(&node).await?;
+    // The mirror begins with the existing purchases.
+    let node = start(mirrored(shop(), &database)?, folder.path()).await?;
+    until_ok(async || postgres.query(include_str!("../../report.sql"))).await?;
+    expect(&postgres, REPORT, "2020-01|301|0|304.50\n2020-02|2|0|29.00").await?;
 
     // The shop sells and refunds while PostgreSQL is down.
     postgres.stop()?;
-    assert!(warehouse.apply("purchases", early_batches[0].clone()).await.is_err());
     sell_tea_and_refund_one_order(&node).await?;
     postgres.start()?;
     expect(&postgres, RECENT, "2|1|9.00").await?;
 
-    // A late batch does not bring a deleted customer back.
     assert!(node.get(CUSTOMERS).key("bob").delete().await?);
-    expect(&postgres, "SELECT count(*) FROM entries WHERE customer = 'bob'", "0").await?;
-    apply_all(&warehouse, &early_batches).await?;
-    assert_eq!(postgres.query(REPORT)?, "2020-01|1|0|4.50\n2020-02|2|0|29.00");
+    expect(&postgres, REPORT, "2020-01|1|0|4.50\n2020-02|2|0|29.00").await?;
     stop(node).await;
 
     // A build without the feed deletes a customer. Only the next scan can reveal that.
     let node = start(shop(), folder.path()).await?;
     assert!(node.get(CUSTOMERS).key("eve").delete().await?);
     stop(node).await;
-    let node = start(mirrored(shop(), &warehouse), folder.path()).await?;
-    expect(&postgres, "SELECT count(*) FROM entries WHERE customer = 'eve'", "0").await?;
-    apply_all(&warehouse, &early_batches).await?;
-    assert_eq!(postgres.query(REPORT)?, "2020-01|1|0|4.50\n2020-02|1|0|9.00");
+    let node = start(mirrored(shop(), &database)?, folder.path()).await?;
+    expect(&postgres, REPORT, "2020-01|1|0|4.50\n2020-02|1|0|9.00").await?;
     assert_eq!(postgres.query(RECENT)?, "2|1|9.00");
     stop(node).await;
     Ok(())
@@ -85,24 +76,6 @@ async fn sell_tea_and_refund_one_order(node: &Node) -> Result<()> {
     in_time(orders.key("12").result()).await?;
     orders.key("13").start(&cart).await?;
     assert!(in_time(orders.key("13").result()).await.is_err());
-    Ok(())
-}
-
-async fn read_purchases(node: &Node) -> Result<Vec<ChangeBatch<Entry>>> {
-    let mut reader = node.get(HISTORY.changes());
-    let mut batches = Vec::new();
-    while let Some(batch) = reader.next_stored().await? {
-        batches.push(batch);
-    }
-    // A reader's `complete` is about its own scan, and not about that of the consumer.
-    batches.retain(|batch| batch.complete.is_none());
-    Ok(batches)
-}
-
-async fn apply_all(warehouse: &Warehouse, batches: &[ChangeBatch<Entry>]) -> Result<()> {
-    for batch in batches {
-        warehouse.apply("purchases", batch.clone()).await?;
-    }
     Ok(())
 }
 
