@@ -38,7 +38,7 @@ impl Mirror {
             let deletions = Deletions::of(batch);
             self.add_tombstones(&transaction, &deletions).await?;
             // One statement for a whole collection could exceed the timeout at each attempt.
-            while self.delete_rows(&transaction, &deletions).await? == DELETED_ROWS_MAX {
+            while self.delete_rows(&transaction, &deletions).await? {
                 transaction.commit().await?;
                 (transaction, stored) = self.begin(lock).await?;
             }
@@ -98,26 +98,29 @@ impl Mirror {
         transaction.execute(&merge, &deletions.parameters()).await.map(drop)
     }
 
-    /// Returns how many rows it has deleted.
+    /// Deletes a limited number of rows. Returns whether more may be left.
     async fn delete_rows(
         &self,
         transaction: &Transaction,
         deletions: &Deletions<'_>,
-    ) -> Result<u64, Failure> {
+    ) -> Result<bool, Failure> {
         let rows = &self.schema.rows;
-        // Ranges may overlap, so `DISTINCT` keeps the count exact.
+        // Ranges may overlap, so it can find more rows than it deletes. The inner limit keeps the planner to one lookup for each range.
         let sql = format!(
-            "DELETE FROM {rows} WHERE ctid = ANY(ARRAY(
-                 SELECT DISTINCT _found.ctid FROM {DELETIONS}, LATERAL (
+            "WITH _found AS (
+                 SELECT _range.ctid FROM {DELETIONS}, LATERAL (
                      SELECT ctid FROM {rows} AS _old
                      WHERE _old._key = _new._key AND _old._entry BETWEEN _new._first AND _new._last
                        AND _old._version < _new._version
                      LIMIT {DELETED_ROWS_MAX}
-                 ) AS _found
+                 ) AS _range
                  LIMIT {DELETED_ROWS_MAX}
-             ))"
+             ), _deleted AS (
+                 DELETE FROM {rows} WHERE ctid = ANY(ARRAY(SELECT ctid FROM _found))
+             )
+             SELECT count(*) = {DELETED_ROWS_MAX} FROM _found"
         );
-        transaction.execute(&sql, &deletions.parameters()).await
+        Ok(transaction.query_one(&sql, &deletions.parameters()).await?.try_get(0)?)
     }
 
     /// One statement, with an array for each column.

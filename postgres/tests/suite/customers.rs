@@ -61,5 +61,8 @@ impl Customer {
 
 /// A table with the columns `id` and `name`.
 pub(crate) fn names(database: &Database, table: &str) -> Table<Server<Customer>> {
-    database.table(table, CUSTOMERS).key::<String>("id").column("name", |customer| customer.profile.name.clone())
+    database
+        .table(table, CUSTOMERS)
+        .key::<String>("id")
+        .column("name", |customer| customer.profile.name.clone())
 }

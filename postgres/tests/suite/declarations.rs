@@ -38,7 +38,9 @@ fn a_bad_url_or_setting_is_rejected_without_the_password() {
         assert!(!format!("{error} {error:?}").contains("hunter2"), "{error}");
     }
     let builder = || Database::builder("postgres://ada:hunter2@localhost/shop");
-    for wrong in [builder().connections(0), builder().timeout(Duration::ZERO), builder().check_interval(Duration::MAX)] {
+    for wrong in
+        [builder().connections(0), builder().timeout(Duration::ZERO), builder().check_interval(Duration::MAX)]
+    {
         assert!(matches!(wrong.build(), Err(Error::Setting { .. })));
     }
     let database = builder().build().unwrap();

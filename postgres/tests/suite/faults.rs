@@ -17,7 +17,8 @@ use crate::site::{Site, database, doctor_names, stop, with_tables};
 async fn doctor_names_each_fault_with_the_error_of_postgresql_and_the_mirrors_catch_up() -> Result<()> {
     let site = Site::new()?;
     let mut other = Site::new()?;
-    let shared = database(&site.postgres.url("postgres")).timeout(Duration::from_secs(2)).connections(16).build()?;
+    let shared =
+        database(&site.postgres.url("postgres")).timeout(Duration::from_secs(2)).connections(16).build()?;
     let tables = ["healthy", "locked", "slow", "rejecting"].map(|table| (table, names(&shared, table)));
     let [healthy, locked, slow, rejecting] = tables;
     let down = ("down", names(&other.database()?, "down"));
@@ -70,8 +71,14 @@ async fn a_column_with_another_type_is_an_error_until_an_operator_drops_it() -> 
 
     // The feed is idle from here on.
     let lengths = site.database()?.table("customer", CUSTOMERS).key::<String>("id");
-    let node = site.start(App::new().mirror(lengths.column("name", |customer| customer.profile.name.len()))?).await?;
-    doctor_names(&node, &[("postgres", "the column `name` has the type text, and this build writes numeric")]).await?;
+    let node = site
+        .start(App::new().mirror(lengths.column("name", |customer| customer.profile.name.len()))?)
+        .await?;
+    doctor_names(
+        &node,
+        &[("postgres", "the column `name` has the type text, and this build writes numeric")],
+    )
+    .await?;
     assert_eq!(site.postgres.query("SELECT * FROM customer")?, "1|Ada");
 
     site.postgres.query("ALTER TABLE _customer_rows DROP COLUMN name CASCADE")?;
@@ -83,7 +90,8 @@ async fn a_column_with_another_type_is_an_error_until_an_operator_drops_it() -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_that_never_answers_is_replaced() -> Result<()> {
     let site = Site::new()?;
-    let single = database(&site.postgres.url("postgres")).timeout(Duration::from_secs(1)).connections(1).build()?;
+    let single =
+        database(&site.postgres.url("postgres")).timeout(Duration::from_secs(1)).connections(1).build()?;
     let node = site.start(App::new().mirror(names(&single, "customer"))?).await?;
     site.await_scan(&node, "customer").await?;
 

@@ -19,7 +19,8 @@ use tokio::task::block_in_place;
 use crate::customers::{Address, CUSTOMERS, CustomerMethods, PAYMENTS, Profile, TAGS, names};
 use crate::site::{Site, database};
 
-const TEST: &str = "processes::the_mirror_equals_an_export_through_kills_an_erasure_a_new_column_and_a_restore";
+const TEST: &str =
+    "processes::the_mirror_equals_an_export_through_kills_an_erasure_a_new_column_and_a_restore";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_mirror_equals_an_export_through_kills_an_erasure_a_new_column_and_a_restore() -> Result<()> {
@@ -60,7 +61,8 @@ async fn kill_both_under_load(fleet: &mut Fleet, client: &Client) -> Result<()> 
             anyhow::Ok(())
         };
         let kill = async {
-            let has_begun = format!("SELECT count(*) > 0 FROM customer WHERE split_part(name, '.', 2)::int >= {round}");
+            let has_begun =
+                format!("SELECT count(*) > 0 FROM customer WHERE split_part(name, '.', 2)::int >= {round}");
             fleet.site.expect(&has_begun, "t").await?;
             fleet.running.remove(&node);
             // Only once: a restart of PostgreSQL causes a scan, which would hide a change that the killed node has lost.
@@ -158,8 +160,16 @@ async fn serve(Role { node, folder, ports, url, has_address }: Role) -> Result<(
     let app = App::new()
         .server(CUSTOMERS)
         .mirror(customers)?
-        .mirror(database.table("tag", TAGS).key::<String>("id").entry("tag").column("visits", |visits| *visits))?
-        .mirror(database.table("payment", PAYMENTS).key::<String>("id").entry("number").column("amount", |sum| *sum))?;
+        .mirror(
+            database.table("tag", TAGS).key::<String>("id").entry("tag").column("visits", |visits| *visits),
+        )?
+        .mirror(
+            database
+                .table("payment", PAYMENTS)
+                .key::<String>("id")
+                .entry("number")
+                .column("amount", |sum| *sum),
+        )?;
     let folder = Path::new(&folder);
     let mut builder = Cluster::builder(format!("n{node}")).listen(address(ports[node]));
     builder = builder.cookie_file(folder.join("cookie")).data_dir(folder.join(format!("n{node}")));
@@ -213,7 +223,11 @@ impl Fleet {
         }
         let connect = async || {
             let builder = Client::builder().cookie_file(self.site.node_folder.path().join("cookie"));
-            self.ports.iter().fold(builder, |builder, port| builder.seed(address(port.number))).connect().await
+            self.ports
+                .iter()
+                .fold(builder, |builder, port| builder.seed(address(port.number)))
+                .connect()
+                .await
         };
         Ok(until_ok(connect).await?)
     }
@@ -282,7 +296,14 @@ fn export(backup: &[u8], has_address: bool) -> Result<BTreeSet<String>> {
         let line = if suffix.is_empty() {
             let profile = &serde_json::to_value(&state.tree)?["profile"];
             let address = Some(&profile["address"]).filter(|_| has_address);
-            serde_json::json!([key, profile["name"], profile["balance"], profile["visits"], profile["expires"], address])
+            serde_json::json!([
+                key,
+                profile["name"],
+                profile["balance"],
+                profile["visits"],
+                profile["expires"],
+                address
+            ])
         } else if let Some(row) = state.element(suffix, value)? {
             serde_json::json!([key, row.field, serde_json::from_str::<Value>(&row.key)?, row.value])
         } else {

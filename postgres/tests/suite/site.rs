@@ -48,7 +48,9 @@ impl Site {
 
     /// Waits until the latest scan of a table has ended. Only a later request can then bring missing rows back.
     pub(crate) async fn await_scan(&self, node: &Node, table: &str) -> Result<()> {
-        let sql = format!("SELECT origin IS NOT NULL AND NOT is_compacting AND sweep_page IS NULL FROM _{table}_state");
+        let sql = format!(
+            "SELECT origin IS NOT NULL AND NOT is_compacting AND sweep_page IS NULL FROM _{table}_state"
+        );
         self.expect(&sql, "t").await?;
         until_ok(async || {
             let catalog = node.store().catalog().await?;
@@ -80,7 +82,8 @@ pub(crate) async fn doctor_names(node: &Node, expected: &[(&str, &str)]) -> Resu
         let stalled = findings.iter().filter(|finding| finding.code == "consumer-stalled");
         let problems = Vec::from_iter(stalled.map(|finding| finding.problem.as_str()));
         for (consumer, text) in expected {
-            let names_it = |problem: &&str| problem.contains(&format!("{consumer:?}")) && problem.contains(text);
+            let names_it =
+                |problem: &&str| problem.contains(&format!("{consumer:?}")) && problem.contains(text);
             ensure!(problems.iter().any(names_it), "`{consumer}` lacks `{text}` in {problems:#?}");
         }
         Ok(problems.join("\n"))

@@ -26,7 +26,7 @@ async fn tls_verifies_the_server_and_never_falls_back_to_plain_text() -> Result<
     fs::write(roots.path().join("other.pem"), new_authority("other")?.pem())?;
     let table = |name, server: &str, port: &Port, file: &str| -> Result<_> {
         let options = format!("sslmode=require&sslrootcert={}", roots.path().join(file).display());
-        let url = format!("postgres://postgres:{server}:{}/postgres?{options}", port.number);
+        let url = format!("postgres://shop:{server}:{}/postgres?{options}", port.number);
         Ok((name, names(&database(&url).build()?, name)))
     };
     let app = with_tables([
@@ -64,10 +64,11 @@ fn new_authority(name: &str) -> Result<CertifiedIssuer<'static, KeyPair>> {
     Ok(CertifiedIssuer::self_signed(parameters, KeyPair::generate()?)?)
 }
 
-/// Restarts the server with a port, at which it asks for a password. It would accept plain text there.
+/// Restarts the server with a port, at which it asks an ordinary role for its password. It would accept plain text there.
 fn listen(site: &mut Site, ssl: &str) -> Result<Port> {
     let port = Port::reserve()?;
-    site.postgres.query("ALTER ROLE postgres PASSWORD 'hunter2'")?;
+    site.postgres
+        .query("CREATE ROLE shop LOGIN PASSWORD 'hunter2'; GRANT CREATE ON SCHEMA public TO shop")?;
     site.postgres.stop()?;
     site.postgres.write("pg_hba.conf", "local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n")?;
     site.postgres.start_with(port.number, &["listen_addresses=127.0.0.1", ssl])?;

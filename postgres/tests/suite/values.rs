@@ -22,7 +22,8 @@ async fn each_value_arrives_exactly_in_its_sql_type() -> Result<()> {
     node.get(CUSTOMERS).key("1").rename("Ada".into()).await?;
     site.expect("SELECT count(*) FROM all_types", "1").await?;
     site.postgres.query("ALTER DATABASE postgres SET timezone = 'UTC'")?;
-    let columns = (0..expected.len()).map(|at| format!("concat(pg_typeof(c{at}), ': ', coalesce(c{at}::text, 'NULL'))"));
+    let columns = (0..expected.len())
+        .map(|at| format!("concat(pg_typeof(c{at}), ': ', coalesce(c{at}::text, 'NULL'))"));
     let sql = format!("SELECT unnest(ARRAY[{}]) FROM all_types", Vec::from_iter(columns).join(", "));
     let found = site.postgres.query(&sql)?;
     assert_eq!(found.lines().count(), expected.len());
@@ -108,12 +109,18 @@ fn times(cases: Cases) -> Cases {
     let epoch = SystemTime::UNIX_EPOCH;
     cases
         .with(last, "timestamp with time zone: 9999-12-31 23:59:59.999999+00")
-        .with(DateTime::parse_from_rfc3339("2030-01-01T02:00:00+02:00").unwrap(), "timestamp with time zone: 2030-01-01 00:00:00+00")
+        .with(
+            DateTime::parse_from_rfc3339("2030-01-01T02:00:00+02:00").unwrap(),
+            "timestamp with time zone: 2030-01-01 00:00:00+00",
+        )
         .with(DateTime::<Utc>::MAX_UTC, "timestamp with time zone: 262142-12-31 23:59:59.999999+00")
         .with(DateTime::<Utc>::MIN_UTC, "timestamp with time zone: -infinity")
         .with(epoch - Duration::from_nanos(1), "timestamp with time zone: 1969-12-31 23:59:59.999999+00")
         .with(epoch + Duration::from_secs(1 << 60), "timestamp with time zone: infinity")
-        .with("0000-02-29T12:00:00".parse::<NaiveDateTime>().unwrap(), "timestamp without time zone: 0001-02-29 12:00:00 BC")
+        .with(
+            "0000-02-29T12:00:00".parse::<NaiveDateTime>().unwrap(),
+            "timestamp without time zone: 0001-02-29 12:00:00 BC",
+        )
         .with(last.date_naive(), "date: 9999-12-31")
         .with("-4713-11-24".parse::<NaiveDate>().unwrap(), "date: 4714-11-24 BC")
         .with("-4713-11-23".parse::<NaiveDate>().unwrap(), "date: -infinity")
@@ -126,12 +133,18 @@ fn other_times(cases: Cases) -> Result<Cases> {
     let instant = jiff::Timestamp::constant(1_893_456_000, 1_999);
     Ok(cases
         .with(instant, "timestamp with time zone: 2030-01-01 00:00:00.000001+00")
-        .with(jiff::ZonedDateTime::new(instant, jiff::tz::TimeZone::fixed(jiff::tz::offset(5))), "timestamp with time zone: 2030-01-01 00:00:00.000001+00")
+        .with(
+            jiff::ZonedDateTime::new(instant, jiff::tz::TimeZone::fixed(jiff::tz::offset(5))),
+            "timestamp with time zone: 2030-01-01 00:00:00.000001+00",
+        )
         .with(jiff::Timestamp::MIN, "timestamp with time zone: -infinity")
         .with(jiff::civil::DateTime::MAX, "timestamp without time zone: 9999-12-31 23:59:59.999999")
         .with(jiff::civil::Date::MAX, "date: 9999-12-31")
         .with(jiff::civil::Time::MAX, "time without time zone: 23:59:59.999999")
-        .with(time::OffsetDateTime::from_unix_timestamp(-1)?, "timestamp with time zone: 1969-12-31 23:59:59+00")
+        .with(
+            time::OffsetDateTime::from_unix_timestamp(-1)?,
+            "timestamp with time zone: 1969-12-31 23:59:59+00",
+        )
         .with(time::UtcDateTime::MAX, "timestamp with time zone: 9999-12-31 23:59:59.999999+00")
         .with(time::PrimitiveDateTime::MAX, "timestamp without time zone: 9999-12-31 23:59:59.999999")
         .with(time::Date::MIN, "date: -infinity")
