@@ -43,8 +43,9 @@ pub(super) fn build_todays(root: &Path, name: &str) -> Result<PathBuf> {
     Ok(package.join("target/release").join(name))
 }
 
-/// Cargo resolves disabled features too, and rejects one that names a feature which the release lacks.
+/// Cargo resolves disabled features too, and rejects one that names a feature which the release lacks. No compared benchmark needs the
+/// package of the mirror, which the release may lack too.
 fn without_unreleased(manifest: &str) -> String {
-    let lines = manifest.split_inclusive('\n');
+    let lines = manifest.split_inclusive('\n').filter(|line| !line.starts_with("clusterluck-postgres = "));
     lines.map(|line| if line.starts_with("unreleased = ") { "unreleased = []\n" } else { line }).collect()
 }
