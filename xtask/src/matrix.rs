@@ -14,11 +14,13 @@ pub(crate) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
         Step::new("features", move || run_all(root, features(root, scope)?)),
     ];
     if scope == Scope::Release {
-        steps.push(Step::new("opentelemetry", || {
-            let mut command = check(root);
-            command.arg("--manifest-path=opentelemetry/Cargo.toml");
-            run_all(root, vec![command])
-        }));
+        for (name, folder) in [("opentelemetry", "opentelemetry"), ("postgres-msrv", "postgres")] {
+            steps.push(Step::new(name, move || {
+                let mut command = check(root);
+                command.arg(format!("--manifest-path={folder}/Cargo.toml"));
+                run_all(root, vec![command])
+            }));
+        }
         steps.push(Step::new("platforms", || run_all(root, platforms(root)?)));
     }
     steps

@@ -173,7 +173,7 @@ fn git(root: &Path, arguments: &[&str]) -> Result<String> {
 }
 
 /// They follow the main workspace, on which they depend.
-const OTHER_WORKSPACES: [&str; 1] = ["opentelemetry"];
+const OTHER_WORKSPACES: [&str; 2] = ["opentelemetry", "postgres"];
 /// Cargo's words when the index has a version.
 const IN_INDEX: &str = "already exists on";
 /// The rate limit, and an upload that has not reached the index yet.

@@ -34,7 +34,7 @@ fn version(root: &Path) -> Result<Outcome> {
     let status = Command::new("git").current_dir(root).args(["status", "--porcelain"]).output()?;
     ensure!(status.status.success() && status.stdout.is_empty(), "the tree has uncommitted changes");
     is_new(VERSION, &fs::read_to_string(root.join(CHANGELOG))?)?;
-    for workspace in [".", "opentelemetry"] {
+    for workspace in [".", "opentelemetry", "postgres"] {
         for package in MetadataCommand::new().current_dir(root.join(workspace)).no_deps().exec()?.packages {
             ensure!(
                 package.version.to_string() == VERSION,

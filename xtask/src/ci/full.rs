@@ -22,7 +22,7 @@ pub(super) fn steps(root: &Path, scope: Scope) -> Vec<Step<'_>> {
         Step::new("openapi", || python::openapi(root)),
         Step::new("proxy", || python::proxy(root)),
         Step::new("traces", || traces(root)),
-        Step::new("warehouse", || warehouse(root)),
+        Step::new("postgres", || postgres(root)),
         Step::new("benchmarks", || benchmarks(root)),
         Step::new("fuzz", || fuzz_targets(root)),
         Step::new("deployment", || deployment(root)),
@@ -69,19 +69,24 @@ fn traces(root: &Path) -> Result<Outcome> {
     other_workspace(root, "opentelemetry")
 }
 
-/// The example that mirrors the shop in a real PostgreSQL, which its test starts.
-fn warehouse(root: &Path) -> Result<Outcome> {
+/// The crate that mirrors feeds in PostgreSQL, and the examples that use it. Their tests start real servers.
+fn postgres(root: &Path) -> Result<Outcome> {
     let script = "command -v initdb || ls /usr/lib/postgresql/*/bin/initdb";
     if !cargo::succeeds(Command::new("sh").args(["-c", script])) {
         return Ok(Outcome::Skipped("no PostgreSQL here (`.ci/install --full` installs it)"));
     }
-    other_workspace(root, "examples/warehouse")
+    other_workspace(root, "postgres")
 }
 
 /// The formatting, lints and tests of a separate workspace.
 fn other_workspace(root: &Path, folder: &str) -> Result<Outcome> {
     let folder = root.join(folder);
-    for words in ["fmt --check", "clippy --all-targets --locked -- -D warnings", "test --locked"] {
+    let checks = [
+        "fmt --all --check",
+        "clippy --workspace --all-targets --locked -- -D warnings",
+        "test --workspace --locked",
+    ];
+    for words in checks {
         cargo::run(cargo(&folder).args(words.split(' ')).env("CARGO_TARGET_DIR", cargo::other_target(root)))?;
     }
     Ok(Outcome::Passed)

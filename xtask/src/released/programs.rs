@@ -261,7 +261,7 @@ pub(crate) fn libraries(root: &Path) -> Result<Vec<OsString>> {
     Ok(arguments)
 }
 
-/// A package with its own lock file is left out, because today's workspace has not built its dependencies.
+/// A package of another workspace is left out, because today's workspace has not built its dependencies.
 fn programs(tree: &Path) -> Result<Vec<Program>> {
     let relative = |path: &Path| Ok::<_, anyhow::Error>(path.strip_prefix(tree)?.display().to_string());
     let mut programs = Vec::new();
@@ -274,7 +274,8 @@ fn programs(tree: &Path) -> Result<Vec<Program>> {
     }
     ensure!(!programs.is_empty(), "the release has no examples below {}", tree.display());
     for package in entries(&tree.join("examples"))? {
-        if package.join("Cargo.toml").exists() && !package.join("Cargo.lock").exists() {
+        let Ok(manifest) = fs::read_to_string(package.join("Cargo.toml")) else { continue };
+        if !package.join("Cargo.lock").exists() && !manifest.contains("\nworkspace = \"") {
             programs.push(Program::Package(relative(&package)?));
         }
     }
