@@ -57,3 +57,7 @@ pub use self::database::{Database, DatabaseBuilder};
 pub use self::error::Error;
 pub use self::source::Source;
 pub use self::table::{Mirrors, Table};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+mod readme {}

@@ -50,9 +50,12 @@ async fn a_deletion_that_races_with_a_late_write_wins() -> Result<()> {
     let mut deletion = Batch::new(None);
     deletion.clear("a", 2);
     let commit_second = async {
-        let has_begun = "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted) OR EXISTS (SELECT FROM _t_tombstones)";
-        testkit::eventually("the deletion has begun", async || server.postgres.query(has_begun).unwrap() == "t")
-            .await;
+        let has_begun =
+            "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted) OR EXISTS (SELECT FROM _t_tombstones)";
+        testkit::eventually("the deletion has begun", async || {
+            server.postgres.query(has_begun).unwrap() == "t"
+        })
+        .await;
         late_write.commit().await
     };
     tokio::try_join!(mirror.apply(&deletion), commit_second)?;
@@ -107,7 +110,9 @@ async fn a_build_without_a_column_leaves_no_stale_value_in_it() -> Result<()> {
     old.apply(&rows("a", 0..1, 1, &["Ada"])).await?;
     new.apply(&rows("a", 0..1, 2, &["Ada", "ada@example.org"])).await?;
     assert_eq!(server.postgres.query("SELECT * FROM t")?, "Ada|ada@example.org");
-    server.postgres.query("ALTER TABLE _t_rows ADD initial text GENERATED ALWAYS AS (left(name, 1)) STORED")?;
+    server
+        .postgres
+        .query("ALTER TABLE _t_rows ADD initial text GENERATED ALWAYS AS (left(name, 1)) STORED")?;
     old.apply(&rows("a", 0..1, 3, &["Eve"])).await?;
     assert_eq!(server.postgres.query("SELECT * FROM t")?, "Eve||E");
     Ok(())
@@ -145,8 +150,10 @@ impl Server {
     /// A table of text columns, on a node of its own.
     fn mirror(&self, table: &str, columns: &[&str]) -> Result<Mirror> {
         let column = |name: &&str| ColumnType { name: (*name).to_owned(), sql_type: "text".to_owned() };
-        let schema = Schema::new(table.to_owned(), "a/changes".to_owned(), columns.iter().map(column).collect())?;
-        let database = Database::builder(&self.postgres.url("postgres")).timeout(testkit::PATIENCE).build()?;
+        let schema =
+            Schema::new(table.to_owned(), "a/changes".to_owned(), columns.iter().map(column).collect())?;
+        let database =
+            Database::builder(&self.postgres.url("postgres")).timeout(testkit::PATIENCE).build()?;
         Ok(Mirror::new(database, schema))
     }
 }
@@ -154,7 +161,12 @@ impl Server {
 fn rows(key: &str, numbers: std::ops::Range<u64>, version: u64, cells: &[&str]) -> Batch {
     let mut batch = Batch::new(None);
     for number in numbers {
-        batch.set(key, log_entry_id(number), version, cells.iter().map(|cell| Some((*cell).to_owned())).collect());
+        batch.set(
+            key,
+            log_entry_id(number),
+            version,
+            cells.iter().map(|cell| Some((*cell).to_owned())).collect(),
+        );
     }
     batch
 }
@@ -204,7 +216,8 @@ fn history(random: &mut fastrand::Rng) -> (Vec<Change>, String) {
 fn batch_of(changes: &[Change]) -> Batch {
     let mut batch = Batch::new(None);
     for &Change { key, entry, version, action } in changes {
-        let id = if key.starts_with("map") { hash(&entry.to_be_bytes()).to_vec() } else { log_entry_id(entry) };
+        let id =
+            if key.starts_with("map") { hash(&entry.to_be_bytes()).to_vec() } else { log_entry_id(entry) };
         match action {
             Action::Set => batch.set(key, id, version, vec![Some(version.to_string())]),
             Action::Remove => batch.remove(key, id, version),
