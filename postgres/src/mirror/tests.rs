@@ -192,7 +192,7 @@ fn history(random: &mut fastrand::Rng) -> (Vec<Change>, String) {
     let mut changes = Vec::new();
     let mut left = BTreeMap::new();
     for version in 1..=600 {
-        let key = random.choice(["map1", "map2", "map3", "log1", "log2", "log3"]).unwrap();
+        let key = random.choice(["map1", "map2", "map3", "log1", "log2", "log3"]).expect("there are keys");
         let entry = random.u64(250..262);
         let action = match random.u8(..100) {
             0 => Action::Clear,

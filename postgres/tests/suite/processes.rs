@@ -108,7 +108,7 @@ async fn add_a_column_in_a_rolling_deploy(fleet: &mut Fleet, client: &Client) ->
     until_ok(async || {
         round += 1;
         visit_all(client, round).await?;
-        let mixed = "SELECT count(address) BETWEEN 1 AND count(*) - 1 FROM customer WHERE name LIKE '%.1__'";
+        let mixed = "SELECT count(address) BETWEEN 1 AND count(*) - 1 FROM customer WHERE split_part(name, '.', 2)::int > 100";
         ensure!(fleet.site.postgres.query(mixed)? == "t", "one build leads all shards");
         Ok(())
     })
@@ -196,7 +196,7 @@ struct Fleet {
 impl Fleet {
     fn new() -> Result<Self> {
         let site = Site::new()?;
-        Cookie::generate()?.write_new_file(&site.node_folder.path().join("cookie"))?;
+        Cookie::generate()?.write_new_file(site.node_folder.path().join("cookie"))?;
         let ports = [Port::reserve()?, Port::reserve()?, Port::reserve()?];
         Ok(Self { running: BTreeMap::new(), ports, has_address: false, site })
     }
@@ -295,7 +295,7 @@ fn export(backup: &[u8], has_address: bool) -> Result<BTreeSet<String>> {
         let state = State::decode(state)?;
         let line = if suffix.is_empty() {
             let profile = &serde_json::to_value(&state.tree)?["profile"];
-            let address = Some(&profile["address"]).filter(|_| has_address);
+            let address = has_address.then_some(&profile["address"]);
             serde_json::json!([
                 key,
                 profile["name"],
