@@ -23,8 +23,8 @@ use std::time::Duration;
 use axum::Router;
 use control::process::Signals;
 pub use http_api::{
-    Access, Action, AnyJson, Api, Authorized, Described, ListError, Scheme, Serving, Target, Unfinished,
-    axum, schemars,
+    Access, Action, AnyJson, Api, Authorized, Collection, Described, Error, ListError, Scheme, Serving,
+    Target, Unfinished, axum, schemars,
 };
 use netkernel::host;
 use tokio::net::TcpListener;

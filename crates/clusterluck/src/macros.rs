@@ -59,14 +59,15 @@ pub use ::macros::Wire;
 /// # Methods
 ///
 /// **Every method in the block that takes `self` is a message, which other nodes may send.** Put helper methods in another `impl`
-/// block. Functions without `self` and constants stay as they are. A method may omit `async`.
+/// block. Constants, and functions without `self` or `#[create]`, stay as they are. A method may omit `async`.
 ///
 /// | a method with | is |
 /// |---|---|
 /// | a return value, or none | a call. The value is its reply, also if it is an `Err` |
 /// | `#[cast]` | a cast. It returns nothing or an [`Outcome`](genserver::Outcome) |
 /// | an argument `reply: ReplyTo<T>` | a call that replies through it, now or later. It returns nothing or an `Outcome` |
-/// | an argument `cx: &mut Cx<Self>` | given the server's [context](genserver::Cx) |
+/// | an argument `cx: &mut Cx<Self>` or `&Cx<Self>` | given the server's [context](genserver::Cx) |
+/// | `#[create]`, and no `self` | the constructor of a durable server. It returns `Self` or `Result<Self, E>`, and its reply has `()` in place of `Self` |
 ///
 /// | option of `#[call(…)]` and `#[cast(…)]` | default | meaning |
 /// |---|---|---|

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::books::streams::{Progress, with_consumers};
 use crate::books::{Cached, Release};
 use crate::changes::{consumers as scans, epochs, scan};
+use crate::client::caller::Caller;
 use crate::client::events::Event;
 use crate::error::Error;
 use crate::format::rows::changes::{BATCHES_PER_PAGE, Subject};
@@ -50,15 +51,14 @@ pub(crate) async fn start_all(leader: Arc<Leader>) -> Result<(), Broken> {
     }
 }
 
-/// The consumer of a feed answers an empty delivery with its [upkeep](crate::Feed::mirror_with_upkeep), if it has one.
 fn start_upkeeps(leader: &Leader, declared: &Declared) {
-    for (_, consume) in &declared.consumers {
-        let Ok(upkeep) = consume(&leader.node.system, &Delivery::default()) else { continue };
+    for upkeep in &declared.upkeeps {
         let client = Arc::clone(&leader.node.client);
+        let upkeep = upkeep(Caller(Arc::clone(&client)));
         leader.spawn(async move {
             // A refused build must not change the mirror.
             client.admission.emptied().await;
-            let _ended = upkeep.await;
+            upkeep.await;
             Ok(())
         });
     }

@@ -129,6 +129,18 @@ pub enum Error {
         /// One of them, and what does not fit.
         reason: String,
     },
+    /// The key is absent, and the message is not that of a constructor. Nothing changed.
+    #[error("not executed: `{key}` does not exist")]
+    NotFound {
+        /// The key, with its kind.
+        key: String,
+    },
+    /// The message is that of a constructor, and the key has a state. Nothing changed.
+    #[error("not executed: `{key}` already exists")]
+    AlreadyExists {
+        /// The key, with its kind.
+        key: String,
+    },
 }
 
 impl Error {
@@ -143,6 +155,8 @@ impl Error {
             Self::Conflict { .. } => "conflict",
             Self::NoReply => "no_reply",
             Self::Cycle { .. } => "cycle",
+            Self::NotFound { .. } => "not_found",
+            Self::AlreadyExists { .. } => "already_exists",
             Self::UnreadableState { .. } | Self::UnreadableReply | Self::ReplyMismatch { .. } => "unreadable",
             _ => "invalid",
         }
@@ -295,6 +309,14 @@ pub enum SpawnError {
         tag: String,
         /// Its version.
         version: u16,
+    },
+    /// The type of a kind has a constructor, and the kind is given a first state too.
+    #[error(
+        "the type `{tag}` has a constructor, so its keys have no first state: declare its kind with `server` or `Kind::default()`"
+    )]
+    FirstState {
+        /// The tag of the type.
+        tag: String,
     },
     /// A workflow declares a schedule whose key or input is invalid.
     #[error("the schedule `{key}` is invalid: {reason}")]

@@ -1,13 +1,11 @@
 //! What a program declares of a feed of changes: its limits and its consumers.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use genserver::System;
 use netkernel::BoxFuture;
 
-use crate::client::Client;
 use crate::client::caller::Caller;
 use crate::client::changes::{ChangeBatch, Changed, Decode};
 use crate::stream::{Declared, Delivery, WhenFull};
@@ -31,8 +29,6 @@ use crate::stream::{Declared, Delivery, WhenFull};
 pub struct Feed<T> {
     declared: Declared,
     pub(crate) consumers: Vec<(String, Consumer<T>)>,
-    /// By the names of their consumers.
-    upkeeps: BTreeMap<String, Upkeep>,
 }
 
 impl<T: 'static> Feed<T> {
@@ -43,7 +39,7 @@ impl<T: 'static> Feed<T> {
         let mut declared = Declared::new(|_| Err("it is a feed of changes".to_owned()));
         declared.when_full = WhenFull::DropOldest;
         declared.keep = Some(KEEP);
-        Self { declared, consumers: Vec::new(), upkeeps: BTreeMap::new() }
+        Self { declared, consumers: Vec::new() }
     }
 
     /// How many bytes of changes **each shard** keeps. The default is that of a [stream](crate::Stream::limit).
@@ -137,28 +133,14 @@ impl<T: 'static> Feed<T> {
         Failure: fmt::Display,
         U: Future<Output = ()> + Send + 'static,
     {
-        let boxed: Upkeep = Box::new(move |store| {
-            let running = upkeep(store);
-            Box::pin(async {
-                running.await;
-                Ok(())
-            })
-        });
-        self.upkeeps.insert(name.to_owned(), boxed);
+        self.declared.upkeeps.push(Box::new(move |store| Box::pin(upkeep(store))));
         self.mirror(name, consume)
     }
 
     pub(crate) fn into_declared(self, decode: Decode<T>) -> Declared {
-        let Self { mut declared, consumers, mut upkeeps } = self;
+        let Self { mut declared, consumers } = self;
         for (name, consume) in consumers {
-            let upkeep = upkeeps.remove(&name);
             let erased = move |system: &System, delivery: &Delivery| {
-                // No batch is empty, so this is the leader's request for the upkeep.
-                if delivery.is_empty() {
-                    let (upkeep, client) =
-                        upkeep.as_ref().zip(Client::of(system)).ok_or("it has no upkeep")?;
-                    return Ok(upkeep(Caller(client)));
-                }
                 let changes = delivery.events.iter().map(|event| Changed::decode(system, event, decode));
                 let changes = changes.collect::<Result<_, _>>()?;
                 let has_gap = delivery.has_gap || delivery.missed > 0;
@@ -183,7 +165,6 @@ impl<T> fmt::Debug for Feed<T> {
 }
 
 type Consumer<T> = Box<dyn Fn(ChangeBatch<T>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
-type Upkeep = Box<dyn Fn(Caller) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// A reader that has been away for longer scans, which costs time and loses no key.
 pub(crate) const KEEP: Duration = Duration::from_secs(86_400);

@@ -9,7 +9,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use genserver::{GenServer, JsonError, JsonFailure, JsonRequest, Resources, System, Tagged, Wire};
+use genserver::{
+    DefaultOrCreate, GenServer, JsonError, JsonFailure, JsonRequest, Resources, Routes, System, Tagged, Wire,
+};
+use keyed::Key;
 use netkernel::BoxFuture;
 use serde::Serialize;
 use values::cbor::Ignored;
@@ -22,6 +25,8 @@ pub use self::retry::Retry;
 use crate::build_id::build_of_program;
 use crate::client::TIMEOUT_MAX;
 use crate::collections::row_type::stored_structure;
+use crate::error::{Error, SpawnError};
+use crate::format::encoding::tag_of;
 use crate::format::encoding::trust::Trust;
 use crate::format::schema::{Schema, Sort, StoredType};
 use crate::format::sort_key::MapKey;
@@ -48,12 +53,14 @@ use crate::format::sort_key::MapKey;
 /// # let _: Kind<Session> = sessions;
 /// ```
 pub struct Kind<S: GenServer> {
-    begin: Box<dyn Fn(&str) -> S + Send + Sync>,
+    /// `None` if it has a constructor.
+    begin: Option<Box<Begin<S>>>,
     /// Each has its position in [`Untyped::readers`].
     readers: Vec<Reader<S>>,
     untyped: Untyped,
 }
 
+type Begin<S> = dyn Fn(&str) -> S + Send + Sync;
 type Reader<S> = fn(&System, &Tagged) -> Result<(S, Ignored), String>;
 
 type OfState = dyn Fn(&dyn Any) -> bool + Send + Sync;
@@ -69,6 +76,8 @@ pub(crate) struct Options {
     pub(crate) inbox: usize,
     pub(crate) turn_timeout: Duration,
     pub(crate) retry: Retry,
+    /// The tags of the messages that create a key. With any, a key without a stored state is absent.
+    pub(crate) constructors: Vec<String>,
     /// Also outside a transaction.
     pub(crate) rolls_back_on_err: bool,
     /// Its states agree with those of other keys and with messages, so an older one alone would be wrong.
@@ -101,6 +110,7 @@ impl Options {
             inbox: INBOX,
             turn_timeout: TIMEOUT_MAX,
             retry: Retry::default(),
+            constructors: Vec::new(),
             rolls_back_on_err: false,
             forbids_put_back: false,
             flushes_for_lists: false,
@@ -124,12 +134,31 @@ impl Options {
         self.build.clone().or_else(build_of_program)
     }
 
+    /// Fails unless a key that exists, or one that does not, can take this message.
+    pub(crate) fn check_existence(&self, key: &Key, exists: bool, message: &Tagged) -> Result<(), Error> {
+        if self.constructors.is_empty() {
+            return Ok(());
+        }
+        let is_known = |tag: &str| self.constructors.iter().any(|known| known == tag);
+        let creates = match message.tag.as_str() {
+            // Its first field is the tag. Python takes a hyphen or a space in that for an underscore.
+            JsonRequest::TAG => postcard::take_from_bytes::<&str>(&message.body)
+                .is_ok_and(|(tag, _)| is_known(tag) || is_known(&tag.replace(['-', ' '], "_"))),
+            tag => is_known(tag),
+        };
+        match (exists, creates) {
+            (true, true) => Err(Error::AlreadyExists { key: key.to_string() }),
+            (false, false) => Err(Error::NotFound { key: key.to_string() }),
+            (true, false) | (false, true) => Ok(()),
+        }
+    }
+
     /// Begins the check of a cast from outside, if it is for a server in another language.
     pub(crate) fn check_foreign_cast(
         &self,
         message: &Tagged,
     ) -> Option<impl Future<Output = Result<(), JsonError>> + use<>> {
-        let check = self.check_cast.as_ref().filter(|_| message.is::<JsonRequest>())?;
+        let check = self.check_cast.as_ref().filter(|_| tag_of(message) == JsonRequest::TAG)?;
         let checked = check(postcard::from_bytes(&message.body).ok()?);
         Some(async { checked.await.map_err(JsonError::Foreign) })
     }
@@ -141,10 +170,24 @@ impl<S: GenServer + Wire> Kind<S> {
     /// A key is stored from its first change on, so reading a key does not create it. A state with a random id or the current time is
     /// stored by the key's first message. To find that out, `begin` runs repeatedly.
     pub fn new(begin: impl Fn(&str) -> S + Send + Sync + 'static) -> Self {
-        Self {
-            begin: Box::new(begin),
-            readers: Vec::from([decode::<S> as Reader<S>]),
-            untyped: Untyped::new(S::TAG, S::VERSION),
+        Self::beginning_with(Some(Box::new(begin)))
+    }
+
+    fn beginning_with(begin: Option<Box<Begin<S>>>) -> Self {
+        let mut untyped = Untyped::new(S::TAG, S::VERSION);
+        untyped.options.constructors =
+            Routes::<S>::constructor_tags().into_iter().map(str::to_owned).collect();
+        untyped.options.rolls_back_on_err = !untyped.options.constructors.is_empty();
+        Self { begin, readers: Vec::from([decode::<S> as Reader<S>]), untyped }
+    }
+
+    /// Fails if it has both a first state and a constructor.
+    pub(crate) fn check_first_state(&self) -> Result<(), SpawnError> {
+        match self.begin {
+            Some(_) if !Routes::<S>::constructor_tags().is_empty() => {
+                Err(SpawnError::FirstState { tag: S::TAG.to_owned() })
+            }
+            _ => Ok(()),
         }
     }
 
@@ -308,10 +351,13 @@ fn stored_type<S: Wire>() -> StoredType {
     StoredType { tag: S::TAG.to_owned(), version: S::VERSION.into(), structure: stored_structure::<S>() }
 }
 
-impl<S: GenServer + Wire + Default> Default for Kind<S> {
-    /// Servers that begin with the default state.
+impl<S: GenServer + Wire + DefaultOrCreate> Default for Kind<S> {
+    /// Servers that are absent until a constructor of their type creates them. Without one they begin with the default state.
     fn default() -> Self {
-        Self::new(|_| S::default())
+        match S::DEFAULT {
+            Some(default) if Routes::<S>::constructor_tags().is_empty() => Self::new(move |_| default()),
+            _ => Self::beginning_with(None),
+        }
     }
 }
 

@@ -60,6 +60,7 @@ mod kind;
 mod later_names;
 mod leader;
 mod link;
+mod lists;
 mod log_limit;
 mod member;
 mod messages;

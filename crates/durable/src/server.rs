@@ -9,7 +9,7 @@ use genserver::__private::SkippedData;
 use genserver::cbor::Transcoder;
 use genserver::signature::{SignReply, Signature, Signatures};
 use genserver::{
-    Callers, Exit, GenServer, JsonError, JsonFailure, JsonRequest, Outcome, Pid, Stepped, SteppedReply,
+    Callers, Cx, Exit, GenServer, JsonError, JsonFailure, JsonRequest, Outcome, Pid, Stepped, SteppedReply,
     System, Tagged, Wire,
 };
 use values::cbor::Form;
@@ -64,8 +64,10 @@ pub(crate) trait Server: Send {
     fn transcoder(&self, message: &Tagged) -> Option<Transcoder>;
     /// Between two turns only.
     fn effects(&mut self) -> &mut Effects;
-    /// Between two turns only.
-    fn state(&mut self) -> &dyn State;
+    /// Whether it waits for its constructor. Between two turns only.
+    fn is_absent(&self) -> bool;
+    /// Between two turns only, unless it is absent.
+    fn state(&self) -> &dyn State;
 }
 
 impl<S: GenServer + Wire> Server for Stepped<S> {
@@ -116,7 +118,7 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
     ) -> Result<(Tagged, Signature), JsonError> {
         let (message, signature) = self.check_signed_cast(message, signature)?;
         if message.is::<JsonRequest>()
-            && let Some(JsonCheck(check)) = self.parts().and_then(|(_, cx)| cx.resource())
+            && let Some(JsonCheck(check)) = self.cx().and_then(|cx| cx.resource())
             && let Ok(request) = postcard::from_bytes(&message.body)
         {
             check(request).map_err(JsonError::Foreign)?;
@@ -152,12 +154,16 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         self.cast_transcoder(&message.tag, message.version)
     }
 
-    fn state(&mut self) -> &dyn State {
-        self.parts().expect("no turn is running").0
+    fn is_absent(&self) -> bool {
+        self.state().is_none()
+    }
+
+    fn state(&self) -> &dyn State {
+        self.state().expect("it has a state, and no turn is running")
     }
 
     fn effects(&mut self) -> &mut Effects {
-        self.parts().and_then(|(_, cx)| cx.extension()).expect("no turn is running")
+        self.cx().and_then(Cx::extension_mut).expect("no turn is running")
     }
 }
 

@@ -10,6 +10,7 @@ use netkernel::BoxFuture;
 use serde::de::DeserializeOwned;
 use values::stored;
 
+use crate::client::caller::Caller;
 use crate::client::events::Event;
 use crate::error::SpawnError;
 use crate::format::rows::streams::StoredEvent;
@@ -66,9 +67,13 @@ pub(crate) struct Declared {
     pub(crate) consumers: Vec<(String, Consume)>,
     /// The consumers of a feed that handle `complete`.
     pub(crate) mirrors: BTreeSet<String>,
+    /// The [background tasks](crate::Feed::mirror_with_upkeep) of its mirrors.
+    pub(crate) upkeeps: Vec<Upkeep>,
     /// Why bytes are no event of the stream.
     pub(crate) check: fn(&[u8]) -> Result<(), String>,
 }
+
+type Upkeep = Box<dyn Fn(Caller) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// A batch of any type, also of a feed of changes.
 #[derive(Default)]
@@ -97,6 +102,7 @@ impl Declared {
             keep: None,
             consumers: Vec::new(),
             mirrors: BTreeSet::new(),
+            upkeeps: Vec::new(),
             check,
         }
     }

@@ -44,6 +44,38 @@ pub trait Unread<R> {
 
 impl<R> Unread<R> for ReplyOf<R> {}
 
+/// Its `HAS_DEFAULT` is the constant below if `T` has that trait, and otherwise that of [`LacksDefault`].
+#[derive(Debug)]
+pub struct StateOf<T>(PhantomData<T>);
+
+impl<T: Default> StateOf<T> {
+    pub const HAS_DEFAULT: bool = true;
+}
+
+pub trait LacksDefault {
+    const HAS_DEFAULT: bool = false;
+}
+
+impl<T> LacksDefault for StateOf<T> {}
+
+/// `Then` or `Else`. Both are arguments of the trait, so the orphan rule sees which it is.
+pub type If<const CONDITION: bool, Then, Else> = <Condition<CONDITION> as Choose<Then, Else>>::Chosen;
+
+#[derive(Debug)]
+pub struct Condition<const HOLDS: bool>;
+
+pub trait Choose<Then, Else> {
+    type Chosen;
+}
+
+impl<Then, Else> Choose<Then, Else> for Condition<true> {
+    type Chosen = Then;
+}
+
+impl<Then, Else> Choose<Then, Else> for Condition<false> {
+    type Chosen = Else;
+}
+
 /// Two values. `(&&pair).__differ()` uses `PartialEq` if `T` has it, and otherwise compares their variants.
 #[derive(Debug)]
 pub struct Pair<'a, T>(pub &'a T, pub &'a T);

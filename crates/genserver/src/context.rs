@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -35,8 +35,7 @@ pub struct Cx<S: GenServer> {
     pub(crate) has_started_background: bool,
     /// A handler has started a timer since this was last taken.
     pub(crate) has_started_timer: bool,
-    /// Never locked. It keeps `Cx` `Sync`, so that a handler can hold `&Cx` across an `await`.
-    extension: Option<Mutex<Box<dyn Any + Send>>>,
+    extension: Option<Box<dyn Any + Send + Sync>>,
     pub(crate) resources: Resources,
 }
 
@@ -64,13 +63,19 @@ impl<S: GenServer> Cx<S> {
         }
     }
 
-    pub(crate) fn set_extension(&mut self, extension: Box<dyn Any + Send>) {
-        self.extension = Some(Mutex::new(extension));
+    pub(crate) fn set_extension(&mut self, extension: Box<dyn Any + Send + Sync>) {
+        self.extension = Some(extension);
     }
 
     /// The value that the owner of a [`Stepped`](crate::Stepped) server has given it, if that is a `T`.
-    pub fn extension<T: Any>(&mut self) -> Option<&mut T> {
-        self.extension.as_mut()?.get_mut().ok()?.downcast_mut()
+    #[must_use]
+    pub fn extension<T: Any>(&self) -> Option<&T> {
+        self.extension.as_ref()?.downcast_ref()
+    }
+
+    /// Like [`extension`](Self::extension), to change it.
+    pub fn extension_mut<T: Any>(&mut self) -> Option<&mut T> {
+        self.extension.as_mut()?.downcast_mut()
     }
 
     /// This node's value of type `T`, such as a connection pool. Keyed and durable servers get theirs from `Kind::resource`, and

@@ -332,3 +332,17 @@ impl<S: GenServer> Content<S> for InfoOf {
         type_name::<Info>()
     }
 }
+
+/// The first turn of a [`Stepped`](crate::Stepped) server.
+pub(crate) struct Init;
+
+impl<S: GenServer> Content<S> for Init {
+    async fn handle(self, mut core: Box<Core<S>>) -> Handled<S> {
+        let outcome = core.server.init(&mut core.cx).await.map_or_else(Outcome::fail, |()| Outcome::Continue);
+        (core, outcome)
+    }
+
+    fn label() -> &'static str {
+        "init"
+    }
+}

@@ -374,7 +374,7 @@ pub use reply::ReplyTo;
 pub use resources::Resources;
 pub use routes::Routes;
 pub use scope::remaining;
-pub use server::{GenServer, HandleCall, HandleCast, InitError};
+pub use server::{DefaultOrCreate, GenServer, HandleCall, HandleCast, HandleCreate, InitError};
 pub use spawn::Spawn;
 pub use stepped::{Stepped, SteppedReply, Tagged};
 pub use supervisor::{

@@ -12,8 +12,8 @@ use netcore::Responder;
 use serde::Serialize;
 use values::signature::read;
 
-pub(crate) use self::letters::{Delivery, ReplyForm};
-use self::letters::{call_letter, cast_letter, casts};
+pub(crate) use self::letters::{Created, Creation, Delivery, ReplyForm, StagedCreation};
+use self::letters::{call_letter, cast_letter, casts, creation};
 use self::messages::{CallType, CastType};
 pub(crate) use self::messages::{Messages, ReplyType};
 use crate::chain::Chain;
@@ -25,7 +25,7 @@ use crate::message::{Request, Wire};
 use crate::process::Process;
 use crate::remote::body;
 use crate::remote::held::Held;
-use crate::server::{GenServer, HandleCall, HandleCast};
+use crate::server::{GenServer, HandleCall, HandleCast, HandleCreate};
 use crate::signature;
 
 /// The messages that a server accepts from other nodes, by tag and version. Filled in [`GenServer::routes`].
@@ -70,17 +70,26 @@ pub struct Routes<S: GenServer> {
     pub(crate) messages: Messages,
     calls: Vec<CallLetter<S>>,
     casts: Vec<(CastLetter<S>, CastsRoute<S>)>,
+    /// By tag and version.
+    constructors: Vec<((&'static str, u16), Constructor<S>)>,
 }
 
 /// Both make a letter, which waits in the mailbox or is staged in a [`Stepped`](crate::Stepped) server.
 pub(crate) type CallLetter<S> = fn(&Process<S>, Held, Option<Arc<Chain>>, Responder, Delivery) -> Letter<S>;
 pub(crate) type CastLetter<S> = fn(Held) -> Letter<S>;
+pub(crate) type Constructor<S> =
+    fn(&Process<S>, Held, Option<Arc<Chain>>, Responder, ReplyForm) -> StagedCreation<S>;
 /// Takes the ends of the bodies, and says how many it took.
 type CastsRoute<S> = fn(&Process<S>, &[Bytes], usize) -> Result<usize, Rejected>;
 
 impl<S: GenServer> Routes<S> {
     pub(crate) fn of_server() -> Result<Self, StartError> {
-        let mut routes = Self { messages: Messages::default(), calls: Vec::new(), casts: Vec::new() };
+        let mut routes = Self {
+            messages: Messages::default(),
+            calls: Vec::new(),
+            casts: Vec::new(),
+            constructors: Vec::new(),
+        };
         S::routes(&mut routes);
         routes.messages.check()?;
         Ok(routes)
@@ -91,6 +100,25 @@ impl<S: GenServer> Routes<S> {
     #[must_use]
     pub fn upgrade_hiding_err() -> Option<(&'static str, u16)> {
         Self::of_server().ok()?.messages.hiding_err
+    }
+
+    /// The tags of the messages that [create](Self::create) an `S`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn constructor_tags() -> Vec<&'static str> {
+        Self::of_server()
+            .map_or_default(|routes| routes.constructors.iter().map(|((tag, _), _)| *tag).collect())
+    }
+
+    /// Lets a call of `M` create a durable key, which is absent until then. A cast of `M` does so too, if it has a route.
+    pub fn create<M>(&mut self) -> &mut Self
+    where
+        S: HandleCreate<M> + HandleCall<M>,
+        M: Request + Wire,
+        M::Reply: Serialize,
+    {
+        self.constructors.push(((M::TAG, M::VERSION), creation::<S, M>));
+        self.call::<M>()
     }
 
     /// Lets other nodes call with `M`.
@@ -154,6 +182,13 @@ impl<S: GenServer> Routes<S> {
     pub(crate) fn call_letter(&self, tag: &str, version: u16) -> Option<(CallLetter<S>, ReplyType)> {
         let call = self.messages.call(tag, version)?;
         Some((self.calls[call.position], call.reply))
+    }
+
+    pub(crate) fn constructor(&self, tag: &str, version: u16) -> Option<Constructor<S>> {
+        self.constructors
+            .iter()
+            .find(|(name, _)| *name == (tag, version))
+            .map(|(_, constructor)| *constructor)
     }
 
     pub(crate) fn cast_letter(&self, tag: &str, version: u16) -> Option<CastLetter<S>> {

@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
+use values::signature::Structure;
 
 use crate::error::StartError;
 use crate::message::Wire;
@@ -26,12 +27,16 @@ pub struct Method {
     pub quoted_integers: fn(&str) -> Vec<usize>,
     /// `None` for a message that is written by hand.
     pub description: Option<Description>,
+    /// The type of its arguments.
+    pub structure: fn() -> Structure,
 }
 
 #[derive(Debug, Clone)]
 pub struct Description {
     /// Whether the method is `pub`, without a restriction such as `pub(crate)`.
     pub is_public: bool,
+    /// It is a call that takes `&self`, and neither `&mut Cx` nor a `ReplyTo`.
+    pub is_read: bool,
     pub docs: &'static [&'static str],
     /// `None` if an attribute of serde may change their form.
     pub arguments: Option<Vec<Argument>>,
@@ -75,6 +80,7 @@ fn described(messages: &Messages, mut descriptions: Descriptions) -> Vec<Method>
             returns_result: messages.call(taken.tag, taken.version).is_some_and(|call| call.reply.is_result),
             read: taken.codec.read,
             quoted_integers: taken.codec.quoted_integers,
+            structure: taken.codec.structure,
             description: descriptions.0.remove(&(taken.tag, taken.version)),
         };
         newest.insert(taken.tag, method);

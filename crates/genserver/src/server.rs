@@ -102,3 +102,29 @@ pub trait HandleCast<M: Send + 'static>: GenServer {
     /// Handles one cast.
     fn cast(&mut self, message: M, cx: &mut Cx<Self>) -> impl Future<Output = Outcome> + Send;
 }
+
+/// Creates the state of a durable key from a call of `M`. `#[create]` writes it, and [`Routes::create`] lists it.
+pub trait HandleCreate<M: Request>: GenServer {
+    /// Answers the call, and returns the new state. `None` creates nothing, and undoes the effects on `cx`.
+    fn create(
+        message: M,
+        reply: ReplyTo<M::Reply>,
+        cx: &mut Cx<Self>,
+    ) -> impl Future<Output = Option<Self>> + Send;
+}
+
+/// A state that has a [`Default`], or a [constructor](HandleCreate) in its place.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has neither a first state nor a constructor",
+    note = "for records that can be absent, add a constructor to its `#[server]` block: `#[create] async fn create(…) -> Self`",
+    note = "otherwise derive `Default`, or give the first state to `server_with`"
+)]
+pub trait DefaultOrCreate: Sized {
+    /// Makes the default, if there is one.
+    const DEFAULT: Option<fn() -> Self>;
+}
+
+#[diagnostic::do_not_recommend]
+impl<S: Default> DefaultOrCreate for S {
+    const DEFAULT: Option<fn() -> Self> = Some(S::default);
+}

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use self::checks::{Checks, unsupported};
 use crate::chain::Callers;
 use crate::context::Cx;
-use crate::envelope::{Content, Core, Handled, Letter, seal};
+use crate::envelope::{Core, Init, Letter, seal};
 use crate::error::{CallError, Stage, StartError};
 use crate::exit::Exit;
 use crate::json::{JsonError, JsonRequest};
@@ -28,7 +28,7 @@ use crate::process::{Options, Process};
 use crate::remote::held::Held;
 use crate::remote::refusal;
 use crate::resources::Resources;
-use crate::routes::{Delivery, ReplyForm, ReplyType};
+use crate::routes::{Constructor, Created, Creation, Delivery, ReplyForm, ReplyType, StagedCreation};
 use crate::runloop::contain;
 use crate::scope::{self, Scope};
 use crate::server::GenServer;
@@ -46,15 +46,22 @@ pub struct Stepped<S: GenServer> {
     process: Arc<Process<S>>,
     taken: Taken<S>,
     scope: Option<Box<Scope>>,
-    /// `None` while a handler has the state, and after a panic.
+    /// `None` until it is created, while a handler has the state, and after a panic.
     core: Option<Box<Core<S>>>,
     turn: Turn<S>,
 }
 
-enum Turn<S> {
+/// A constructor, and the context of its turn.
+type Constructing<S> = (Constructor<S>, Box<Cx<S>>);
+
+enum Turn<S: GenServer> {
     None,
     Staged(Letter<S>),
     Running(Letter<S>),
+    /// There is no state, so only a constructor can be staged.
+    Absent(Box<Cx<S>>),
+    StagedCreation(StagedCreation<S>, Box<Cx<S>>),
+    Creating(Creation<S>),
 }
 
 /// An encoded message or state, with the tag and version of its type.
@@ -148,7 +155,24 @@ impl<S: GenServer> Stepped<S> {
         system: &System,
         server: S,
         role: impl fmt::Display + Send + Sync + 'static,
-        extension: impl Any + Send,
+        extension: impl Any + Send + Sync,
+    ) -> Result<Self, StartError> {
+        let mut stepped = Self::absent(system, role, extension)?;
+        if let Turn::Absent(cx) = std::mem::replace(&mut stepped.turn, Turn::Staged(seal::<S, _>(Init))) {
+            stepped.core = Some(Box::new(Core { server, cx: *cx }));
+        }
+        Ok(stepped)
+    }
+
+    /// Prepares a server without a state. It takes only the message of a [constructor](crate::Routes::create), whose turn includes `init`.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError::Route`]
+    pub fn absent(
+        system: &System,
+        role: impl fmt::Display + Send + Sync + 'static,
+        extension: impl Any + Send + Sync,
     ) -> Result<Self, StartError> {
         let pid = Pid::new(system.node().clone(), system.incarnation(), system.number(), None);
         let mailbox_messages = system.config().mailbox_messages;
@@ -158,14 +182,13 @@ impl<S: GenServer> Stepped<S> {
             Process::new(pid, system.clone(), system.routes()?, options, None, Some(Box::new(role)));
         let mut cx = Cx::new(Arc::clone(&process), Resources::default());
         cx.set_extension(Box::new(extension));
-        let (core, turn) = (Some(Box::new(Core { server, cx })), Turn::Staged(seal::<S, _>(Init)));
-        Ok(Self { process, taken: Taken::new(), scope, core, turn })
+        Ok(Self { process, taken: Taken::new(), scope, core: None, turn: Turn::Absent(Box::new(cx)) })
     }
 
     /// Gives the server the values that [`Cx::resource`] returns. Call it before the first turn.
     #[must_use]
     pub fn resources(mut self, resources: Resources) -> Self {
-        if let Some((_, cx)) = self.parts() {
+        if let Some(cx) = self.cx() {
             cx.resources = resources;
         }
         self
@@ -184,9 +207,18 @@ impl<S: GenServer> Stepped<S> {
         &self.process.pid
     }
 
-    /// The state and the context. `None` during a turn, and after one has panicked.
-    pub fn parts(&mut self) -> Option<(&S, &mut Cx<S>)> {
-        self.core.as_deref_mut().map(|Core { server, cx }| (&*server, cx))
+    /// The state. `None` until it is created, during a turn, and after one has panicked.
+    #[must_use]
+    pub fn state(&self) -> Option<&S> {
+        self.core.as_ref().map(|core| &core.server)
+    }
+
+    /// The context. `None` during a turn, and after one has panicked.
+    pub fn cx(&mut self) -> Option<&mut Cx<S>> {
+        match &mut self.turn {
+            Turn::Absent(cx) | Turn::StagedCreation(_, cx) => Some(cx),
+            _ => self.core.as_mut().map(|core| &mut core.cx),
+        }
     }
 
     /// Whether the server has timers, tasks or monitors, which end when it is dropped.
@@ -276,14 +308,18 @@ impl<S: GenServer> Stepped<S> {
         if let Some(core) = &mut self.core {
             core.cx.has_started_background = false;
         }
+        let absent = self.take_absent(tag, *version).transpose().map_err(|()| unsupported(message))?;
         let is_json = translated.is_some() && tag != JsonRequest::TAG;
         let call = netcore::Call::local(timeout, |responder| {
             let (body, form) = match signatures {
                 Some((signatures, form)) => (Held::with(signatures, body), form),
                 None => (Held::of(body, body), if is_json { ReplyForm::Json } else { ReplyForm::Plain }),
             };
-            self.turn =
-                Turn::Staged(letter(&self.process, body, callers.chain(), responder, Delivery::Staged(form)));
+            let (process, chain) = (&self.process, callers.chain());
+            self.turn = match absent {
+                Some((create, cx)) => Turn::StagedCreation(create(process, body, chain, responder, form), cx),
+                None => Turn::Staged(letter(process, body, chain, responder, Delivery::Staged(form))),
+            };
         });
         Ok(SteppedReply {
             call,
@@ -291,6 +327,14 @@ impl<S: GenServer> Stepped<S> {
             reply_type,
             signature: Signature::default(),
         })
+    }
+
+    /// `None` if the server has a state. Otherwise it fails unless this message is that of a constructor.
+    fn take_absent(&mut self, tag: &str, version: u16) -> Option<Result<Constructing<S>, ()>> {
+        let Turn::Absent(_) = self.turn else { return None };
+        let Some(constructor) = self.process.routes.constructor(tag, version) else { return Some(Err(())) };
+        let Turn::Absent(cx) = std::mem::replace(&mut self.turn, Turn::None) else { return None };
+        Some(Ok((constructor, cx)))
     }
 
     /// Checks that the server can handle a cast, and returns it in the server's own type. It may be a [`JsonRequest`].
@@ -322,6 +366,9 @@ impl<S: GenServer> Stepped<S> {
     /// As for [`check_cast`](Self::check_cast).
     pub fn stage_cast(&mut self, message: &Tagged) -> Result<(), JsonError> {
         let message = self.check_cast(message)?;
+        if let Turn::Absent(_) = self.turn {
+            return self.stage_call(&message, CREATED_WITHIN).map(drop);
+        }
         let (routes, Tagged { tag, version, .. }) = (&self.process.routes, &message);
         let (Some(letter), Some(cast)) =
             (routes.cast_letter(tag, *version), routes.messages.cast(tag, *version))
@@ -363,7 +410,12 @@ impl<S: GenServer> Stepped<S> {
                     process.begun(letter.label());
                     letter
                 }
-                Turn::None => return Poll::Ready(Outcome::Continue),
+                Turn::StagedCreation(begin, cx) => return poll_creation(begin(*cx), turn, core, context),
+                Turn::Creating(creation) => return poll_creation(creation, turn, core, context),
+                unstaged @ (Turn::None | Turn::Absent(_)) => {
+                    *turn = unstaged;
+                    return Poll::Ready(Outcome::Continue);
+                }
             };
             let Poll::Ready((state, outcome)) = letter.as_mut().poll(context) else {
                 *turn = Turn::Running(letter);
@@ -421,16 +473,22 @@ impl<S: GenServer> fmt::Debug for Stepped<S> {
     }
 }
 
-/// The first turn of a server.
-struct Init;
-
-impl<S: GenServer> Content<S> for Init {
-    async fn handle(self, mut core: Box<Core<S>>) -> Handled<S> {
-        let outcome = core.server.init(&mut core.cx).await.map_or_else(Outcome::fail, |()| Outcome::Continue);
-        (core, outcome)
+fn poll_creation<S: GenServer>(
+    mut creation: Creation<S>,
+    turn: &mut Turn<S>,
+    core: &mut Option<Box<Core<S>>>,
+    context: &mut Context<'_>,
+) -> Poll<Outcome> {
+    let Poll::Ready((created, outcome)) = creation.as_mut().poll(context) else {
+        *turn = Turn::Creating(creation);
+        return Poll::Pending;
+    };
+    match created {
+        Created::Server(server) => *core = Some(server),
+        Created::Nothing(cx) => *turn = Turn::Absent(cx),
     }
-
-    fn label() -> &'static str {
-        "init"
-    }
+    Poll::Ready(outcome)
 }
+
+/// The deadline that a constructor sees for a cast, which has none. Its owner limits the turn.
+const CREATED_WITHIN: Duration = Duration::from_secs(86_400);

@@ -9,6 +9,7 @@
 //! - `syntax`: helpers for types, names and spans
 
 mod compare;
+mod constructor;
 mod hook;
 mod key_search;
 mod message;

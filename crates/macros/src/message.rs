@@ -9,9 +9,11 @@ use syn::{
     Type, Visibility,
 };
 
+use crate::constructor::Constructor;
 use crate::server::{Server, named};
 use crate::syntax::{
-    Root, at, camel_case, invocation, is_cx, is_named, reply_of, returned, ungrouped, without_self,
+    Root, at, camel_case, invocation, is_cx, is_mutable, is_named, reply_of, returned, ungrouped,
+    without_self,
 };
 use crate::wire::{Identity, IdentityOptions, set_once};
 
@@ -30,6 +32,15 @@ pub(crate) struct Message {
     reply: Option<TokenStream>,
     /// The body of the handler.
     body: TokenStream,
+    pub(crate) role: Role,
+}
+
+/// What a message may do to its server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Read,
+    Change,
+    Constructor { can_fail: bool },
 }
 
 struct Field {
@@ -38,10 +49,11 @@ struct Field {
     serde: Vec<Attribute>,
 }
 
-/// What `#[call(…)]` or `#[cast(…)]` says.
+/// What `#[call(…)]`, `#[cast(…)]` or `#[create(…)]` says.
 #[derive(Default)]
 struct Options {
     is_cast: bool,
+    is_constructor: bool,
     is_local: bool,
     identity: IdentityOptions,
     name: Option<Ident>,
@@ -54,10 +66,11 @@ impl Options {
         if let Some(second) = ours.next() {
             return Err(Error::new_spanned(
                 second,
-                "a method has one `#[call]` or `#[cast]`, with all its options",
+                "a method has one `#[call]` or `#[cast]` or `#[create]`, with all its options",
             ));
         }
         options.is_cast = attribute.path().is_ident("cast");
+        options.is_constructor = attribute.path().is_ident("create");
         if matches!(attribute.meta, Meta::Path(_)) {
             return Ok(options);
         }
@@ -74,20 +87,27 @@ impl Options {
         if options.is_local && options.identity.is_given() {
             return Err(Error::new_spanned(attribute, "a `local` message has no tag or version"));
         }
+        if options.is_local && options.is_constructor {
+            return Err(Error::new_spanned(
+                attribute,
+                "a constructor creates a durable key, so it cannot be `local`",
+            ));
+        }
         Ok(options)
     }
 }
 
 /// Whether the attribute is one that the macro consumes.
 pub(crate) fn is_ours(attribute: &Attribute) -> bool {
-    attribute.path().is_ident("call") || attribute.path().is_ident("cast")
+    ["call", "cast", "create"].iter().any(|name| attribute.path().is_ident(name))
 }
 
 impl Message {
     pub(crate) fn parse(method: &ImplItemFn, server: &Server) -> Result<Self> {
         let (signature, options) = (&method.sig, Options::parse(&method.attrs)?);
-        check_signature(signature)?;
-        let (mut fields, mut arguments, mut deferred) = (Vec::new(), vec![quote!(self)], None);
+        check_signature(signature, options.is_constructor)?;
+        let (mut fields, mut deferred) = (Vec::new(), None);
+        let mut arguments = Vec::from_iter((!options.is_constructor).then(|| quote!(self)));
         for input in &signature.inputs {
             let FnArg::Typed(input) = input else { continue };
             // A local cast may carry the `ReplyTo` of an earlier call as data.
@@ -97,6 +117,11 @@ impl Message {
             } else if let Some(reply) = reply {
                 if options.is_cast {
                     return Err(Error::new_spanned(input, CAST_WITH_REPLY_TO));
+                } else if options.is_constructor {
+                    return Err(Error::new_spanned(
+                        input,
+                        "a constructor replies by returning: remove the `ReplyTo`",
+                    ));
                 } else if deferred.replace(reply).is_some() {
                     return Err(Error::new_spanned(input, "a call has one reply, so it takes one `ReplyTo`"));
                 }
@@ -108,7 +133,14 @@ impl Message {
                 fields.push(field);
             }
         }
-        let (reply, body) = handler(server.root, signature, &arguments, options.is_cast, deferred)?;
+        let (reply, body, role) = if options.is_constructor {
+            let Constructor { reply, body, can_fail } = Constructor::parse(signature, &arguments)?;
+            (Some(reply), body, Role::Constructor { can_fail })
+        } else {
+            let (reply, body) = handler(server.root, signature, &arguments, options.is_cast, deferred)?;
+            let is_read = reply.is_some() && deferred.is_none() && !signature.inputs.iter().any(is_exclusive);
+            (reply, body, if is_read { Role::Read } else { Role::Change })
+        };
         let name = &signature.ident;
         let identity = (!options.is_local).then(|| options.identity.resolve(name, name.unraw().to_string()));
         let default_name = || format_ident!("{}{}", server.name, camel_case(name), span = at(name.span()));
@@ -122,6 +154,7 @@ impl Message {
             fields,
             reply: reply.map(|reply| without_self(reply, &server.of)),
             body,
+            role,
         })
     }
 
@@ -131,8 +164,8 @@ impl Message {
 
     /// The message's type, its traits and its handler.
     pub(crate) fn items(&self, server: &Server) -> TokenStream {
-        let Self { cfgs, name, body, .. } = self;
-        let (of, genserver, text) = (&server.of, server.root.at(self.span()), name.to_string());
+        let Self { cfgs, name, .. } = self;
+        let (genserver, text) = (server.root.at(self.span()), name.to_string());
         let (names, types) = self.names_and_types();
         let mut items = self.portable_checks(server.root);
         items.push(self.definition(server));
@@ -164,26 +197,50 @@ impl Message {
                 }
             });
         }
-        let (handle, method, reply) = match &self.reply {
-            Some(reply) => {
-                let read_back = self.identity.as_ref().map(|_| crate::wire::read_back(&genserver));
-                items.push(
-                    quote_spanned!(self.span()=> impl #genserver::Request for #name { type Reply = #reply; #read_back }),
-                );
-                (quote!(HandleCall), "call", quote!(reply: #genserver::ReplyTo<#reply>,))
+        if let Some(reply) = &self.reply {
+            let read_back = self.identity.as_ref().map(|_| crate::wire::read_back(&genserver));
+            items.push(
+                quote_spanned!(self.span()=> impl #genserver::Request for #name { type Reply = #reply; #read_back }),
+            );
+        }
+        items.extend(self.handlers(server));
+        items.iter().map(|item| quote!(#(#cfgs)* #item)).collect()
+    }
+
+    fn handlers(&self, server: &Server) -> Vec<TokenStream> {
+        let Self { name, body, reply, .. } = self;
+        let (of, genserver) = (&server.of, server.root.at(self.span()));
+        let handler = |reply: Option<&TokenStream>, body: &TokenStream| {
+            let (handle, method) =
+                if reply.is_some() { (quote!(HandleCall), "call") } else { (quote!(HandleCast), "cast") };
+            let method = Ident::new(method, self.span());
+            let reply = reply.map(|reply| quote!(reply: #genserver::ReplyTo<#reply>,));
+            quote_spanned! {self.span()=>
+                #[allow(deprecated)]
+                impl #genserver::#handle<#name> for #of {
+                    async fn #method(&mut self, _message: #name, #reply _cx: &mut #genserver::Cx<Self>) -> #genserver::Outcome {
+                        #body
+                    }
+                }
             }
-            None => (quote!(HandleCast), "cast", TokenStream::new()),
         };
-        let method = Ident::new(method, self.span());
-        items.push(quote_spanned! {self.span()=>
+        let Role::Constructor { can_fail } = self.role else { return vec![handler(reply.as_ref(), body)] };
+        let create = quote_spanned! {self.span()=>
             #[allow(deprecated)]
-            impl #genserver::#handle<#name> for #of {
-                async fn #method(&mut self, _message: #name, #reply _cx: &mut #genserver::Cx<Self>) -> #genserver::Outcome {
+            impl #genserver::HandleCreate<#name> for #of {
+                async fn create(
+                    _message: #name,
+                    reply: #genserver::ReplyTo<#reply>,
+                    _cx: &mut #genserver::Cx<Self>,
+                ) -> ::core::option::Option<Self> {
                     #body
                 }
             }
-        });
-        items.iter().map(|item| quote!(#(#cfgs)* #item)).collect()
+        };
+        // Addresses send only what a server handles. The store rejects this message before a key with a state sees it.
+        let ignored = quote!(#genserver::Outcome::Continue);
+        let call = handler(reply.as_ref(), &quote!(::core::mem::drop(reply); #ignored));
+        [create, call].into_iter().chain((!can_fail).then(|| handler(None, &ignored))).collect()
     }
 
     fn definition(&self, server: &Server) -> TokenStream {
@@ -225,8 +282,16 @@ impl Message {
     /// A statement of `GenServer::routes`.
     pub(crate) fn route(&self) -> Option<TokenStream> {
         let Self { cfgs, name, .. } = self;
-        let route = Ident::new(if self.reply.is_some() { "call" } else { "cast" }, self.span());
-        self.identity.as_ref().map(|_| quote_spanned!(self.span()=> #(#cfgs)* routes.#route::<#name>();))
+        let routes: &[&str] = match self.role {
+            Role::Constructor { can_fail: true } => &["create"],
+            Role::Constructor { can_fail: false } => &["create", "cast"],
+            _ if self.reply.is_some() => &["call"],
+            _ => &["cast"],
+        };
+        let routes = routes.iter().map(|route| Ident::new(route, self.span()));
+        self.identity
+            .as_ref()
+            .map(|_| quote_spanned!(self.span()=> #(#cfgs)* routes #(.#routes::<#name>())*;))
     }
 
     /// A statement of `GenServer::__describe`.
@@ -244,10 +309,12 @@ impl Message {
             };
         let reply = self.reply.clone().unwrap_or_else(|| quote!(()));
         let is_public = matches!(self.visibility, Visibility::Public(_));
+        let is_read = self.role == Role::Read;
         Some(quote! {
             #(#cfgs)*
             __methods.add::<#name>(#schema::Description {
                 is_public: #is_public,
+                is_read: #is_read,
                 docs: &[#(#docs),*],
                 arguments: #arguments,
                 value: #schema::Probe::<#reply>::NEW.sides().0.schema(),
@@ -338,14 +405,30 @@ fn handler(
     Ok((deferred.map(ToTokens::to_token_stream), body))
 }
 
-fn check_signature(signature: &Signature) -> Result<()> {
+/// Whether it is `&mut self` or `&mut Cx`. No other argument is a reference.
+fn is_exclusive(input: &FnArg) -> bool {
+    match input {
+        FnArg::Receiver(receiver) => matches!(receiver.kind, ReceiverKind::Reference(_, _, Some(_))),
+        FnArg::Typed(input) => is_mutable(&input.ty),
+    }
+}
+
+fn check_signature(signature: &Signature, is_constructor: bool) -> Result<()> {
     let name = &signature.ident;
-    let Some(receiver) = signature.receiver() else {
-        return Err(Error::new(name.span(), "a message needs `&mut self` or `&self`"));
-    };
-    if !matches!(receiver.kind, ReceiverKind::Reference(..)) {
-        let advice = "a message takes `&mut self` or `&self`; to stop the server, return `Outcome::Stop`";
-        return Err(Error::new_spanned(receiver, advice));
+    match signature.receiver() {
+        None if is_constructor => {}
+        None => return Err(Error::new(name.span(), "a message needs `&mut self` or `&self`")),
+        Some(receiver) if is_constructor => {
+            return Err(Error::new_spanned(
+                receiver,
+                "a constructor has no `self`: it returns the new state",
+            ));
+        }
+        Some(receiver) if !matches!(receiver.kind, ReceiverKind::Reference(..)) => {
+            let advice = "a message takes `&mut self` or `&self`; to stop the server, return `Outcome::Stop`";
+            return Err(Error::new_spanned(receiver, advice));
+        }
+        Some(_) => {}
     }
     if !signature.generics.params.is_empty() {
         let advice = "a message cannot be generic; put helper methods in another `impl` block";

@@ -5,8 +5,9 @@ use quote::{format_ident, quote};
 use syn::ext::IdentExt as _;
 use syn::{Attribute, Error, FnArg, Ident, ImplItem, ImplItemFn, Item, ItemImpl, Result, Type, Visibility};
 
+use crate::constructor;
 use crate::hook::Hook;
-use crate::message::{Message, is_ours};
+use crate::message::{Message, Role, is_ours};
 use crate::syntax::{Root, at, last_segment};
 
 /// The type of the `impl` block.
@@ -128,8 +129,11 @@ impl Methods {
             messages.iter().map(|message| &message.visibility).max_by_key(|visibility| width(visibility));
         let methods = format_ident!("{name}Methods", span = at(name.span()));
         let doc = format!("The messages of `{name}`, as methods of its addresses.");
+        let has_constructor = messages.iter().any(|message| matches!(message.role, Role::Constructor { .. }));
+        let without_default = has_constructor.then(|| constructor::without_default(server));
         quote! {
             #(#items)*
+            #without_default
 
             #[allow(unused_mut, unused_variables)]
             impl #genserver::GenServer for #of {

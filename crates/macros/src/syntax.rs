@@ -57,16 +57,20 @@ pub(crate) fn reply_of(of: &Type) -> Option<&Type> {
     }
 }
 
-/// Whether the type is the handler's context. Fails unless it is borrowed mutably.
+/// Whether the type is the handler's context. Fails unless it is borrowed.
 pub(crate) fn is_cx(of: &Type) -> syn::Result<bool> {
-    let (inner, is_mutable) = match ungrouped(of) {
-        Type::Reference(reference) => (&*reference.elem, reference.mutability.is_some()),
-        of => (of, false),
-    };
-    match is_named(inner, "Cx") {
-        true if !is_mutable => Err(syn::Error::new_spanned(of, "write the context as `&mut Cx<Self>`")),
-        is_cx => Ok(is_cx),
+    match ungrouped(of) {
+        Type::Reference(reference) => Ok(is_named(&reference.elem, "Cx")),
+        of if is_named(of, "Cx") => {
+            Err(syn::Error::new_spanned(of, "write the context as `&mut Cx<Self>`, or as `&Cx<Self>`"))
+        }
+        _ => Ok(false),
     }
+}
+
+/// Whether the type is a `&mut` reference.
+pub(crate) fn is_mutable(of: &Type) -> bool {
+    matches!(ungrouped(of), Type::Reference(reference) if reference.mutability.is_some())
 }
 
 /// The return type, unless it is `()`.

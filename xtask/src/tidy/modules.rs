@@ -13,7 +13,7 @@ const ORDERS: &[(&str, &[&str])] = &[
             "client",
             "activity budget link collections state first_state effects server kind foreign stream feed program node",
             "books leader",
-            "messages reminders elements indexes streams changes consumers transactions registers restore past schemas",
+            "messages reminders elements indexes streams changes lists consumers transactions registers restore past schemas",
             "turns import migration data_check serving",
             "store service member names seams",
         ],

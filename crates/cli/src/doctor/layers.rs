@@ -77,6 +77,7 @@ pub(super) fn reported(survey: &Survey) -> Vec<Finding> {
     for (id, status) in statuses(survey) {
         for finding in &status.findings {
             match merged.iter_mut().find(|(known, _)| *known == finding) {
+                Some((_, ids)) if ids.contains(&id) => {}
                 Some((_, ids)) => ids.push(id),
                 None => merged.push((finding, vec![id])),
             }

@@ -47,7 +47,7 @@ use std::time::Duration;
 use durable::names::{Changes, EventStream, Index, Register, Server, SortKey};
 use durable::seams::hosting::HostingService;
 use durable::{Feed, Kind, Settings, Stream};
-use genserver::{GenServer, Resources, Wire};
+use genserver::{DefaultOrCreate, GenServer, Resources, Wire};
 use netkernel::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -100,10 +100,11 @@ impl App {
         Self::default()
     }
 
-    /// Declares a kind of durable servers, which begin with the default state.
+    /// Declares a kind of durable servers. If their type has a constructor, a key is absent until that creates it. Otherwise it
+    /// begins with the default state.
     ///
     /// **A handler that returns `Err` rolls its turn back**: its state, collections, reminders, messages and events.
-    pub fn server<S: GenServer + Wire + Default>(self, server: Server<S>) -> Self {
+    pub fn server<S: GenServer + Wire + DefaultOrCreate>(self, server: Server<S>) -> Self {
         self.server_with(server, Kind::default())
     }
 

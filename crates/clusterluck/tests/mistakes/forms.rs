@@ -21,7 +21,7 @@ impl Shop {
     async fn generic<T>(&mut self, value: T) {} //~ cannot be generic
     async fn consumes(self) {} //~ return `Outcome::Stop`
     async fn unnamed(&mut self, (a, b): (u8, u8)) {} //~ give this argument a name
-    async fn shared(&mut self, cx: &Cx<Self>) {} //~ `&mut Cx<Self>`
+    async fn shared(&mut self, cx: Cx<Self>) {} //~ `&mut Cx<Self>`
     async unsafe fn risky(&mut self) {} //~ cannot be `unsafe`
     async fn stop(&mut self) {} //~ addresses already have a method `stop`
     async fn quits(&mut self) -> Outcome { Outcome::Stop } //~ `Outcome` is not a reply
@@ -49,6 +49,13 @@ impl Shop {
     async fn late(&mut self) {}
     #[call(local, version = 2)] //~ no tag or version
     async fn versioned(&mut self) {}
+
+    #[create]
+    async fn opens(&mut self) -> Self { Shop } //~ a constructor has no `self`
+    #[create]
+    async fn forgets() {} //~ returns `Self` or `Result<Self, E>`
+    #[create(local)] //~ cannot be `local`
+    async fn here() -> Self { Shop }
 
     async fn buy(&mut self) {}
     #[call(tag = "buy")]

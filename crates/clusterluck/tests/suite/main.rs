@@ -57,6 +57,8 @@ mod own_layers;
 mod panics;
 #[cfg(feature = "service")]
 mod program_metrics;
+#[cfg(all(feature = "sim", feature = "workflow"))]
+mod records;
 #[cfg(all(feature = "durable", feature = "sim"))]
 mod regions;
 mod releases;

@@ -20,7 +20,7 @@ use super::Release;
 use crate::format::rows::changes::Subject;
 use crate::format::rows::transactions::{Prepared, TurnRecord, parse_prepared, prepared};
 use crate::format::rows::{self, Row, Write};
-use crate::format::wire::{Attempt, FeedRead, Operation, Table};
+use crate::format::wire::{Attempt, FeedRead, Operation};
 use crate::status::{Problem, REPORTED_MAX};
 
 /// The locked keys of one shard.
@@ -241,10 +241,9 @@ fn reads(operation: &Operation, key: &Key, record: &TurnRecord) -> bool {
             record.changes_rows() && Subject::of(feed).is_some_and(|subject| subject.kind == key.kind())
         }
         Operation::Scan { prefix, .. } => record.changes_rows() && key.as_str().starts_with(prefix),
-        Operation::Page { table: Table::Collection { key: read, .. }, .. }
-        | Operation::Follow { key: read, .. } => record.changes_rows() && key == read,
-        Operation::Page { table: Table::Index { kind, .. }, .. } => {
-            record.changes_rows() && key.kind() == kind
+        Operation::Follow { key: read, .. } => record.changes_rows() && key == read,
+        Operation::Page { table, .. } | Operation::Count { table, .. } => {
+            record.changes_rows() && table.owner().map_or(key.kind() == table.kind(), |owner| owner == key)
         }
         Operation::Migrate(migrate) => record.changes_rows() && key.kind() == migrate.kind,
         // A call waits in the key's mailbox instead. The others read no row of a turn, or may show it later.

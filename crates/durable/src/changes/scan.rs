@@ -20,14 +20,16 @@ use crate::leader::Leader;
 /// The next states or rows, and where to continue. They may not be committed yet.
 ///
 /// `version` is the feed's from before this call. So whatever changes during it also gets an event with a higher one.
-pub(super) async fn page(
+/// `until` is the first name of a key that is left out.
+pub(crate) async fn page(
     leader: &Leader,
     subject: Subject<'_>,
-    from: &ScanPosition,
+    (from, until): (&ScanPosition, Option<&[u8]>),
     (version, limit): (u64, usize),
 ) -> Result<(Vec<StoredEvent>, Option<ScanPosition>), Broken> {
     let prefix = state_row(&format!("{}/", subject.kind));
-    let span = Span::new(ordered::joined(&prefix, &from.name), rows::end_of(&prefix));
+    let until = until.map_or_else(|| rows::end_of(&prefix), |name| ordered::joined(&prefix, name));
+    let span = Span::new(ordered::joined(&prefix, &from.name), until);
     let reading = leader.state().gate.read(span, limit);
     let states = reading.page().await?;
     let position = |state: &Bytes, row| ScanPosition { name: state.slice(prefix.len()..), row };
@@ -95,8 +97,8 @@ pub(crate) fn upgrade(leader: &Leader, subject: Subject<'_>, events: &mut [Store
     }
 }
 
-/// The same for a kind in another language. A reader scans again after each new version, so only its scan has old states.
-pub(super) async fn upgrade_foreign(
+/// The same for a kind in another language. A feed's reader scans again after each new version, so only its scan has old states.
+pub(crate) async fn upgrade_foreign(
     leader: &Leader,
     kind: &str,
     events: &mut [StoredEvent],

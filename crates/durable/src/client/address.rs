@@ -247,10 +247,10 @@ impl<S> DurableAddr<S> {
         })
     }
 
-    /// Deletes the key's state, collections, index entries and reminders, and the replies under its idempotency keys. No handler
-    /// runs. Returns whether it had a state.
+    /// Deletes the key's state, collections, index entries, reminders and messages that are set aside, and the replies under its
+    /// idempotency keys. No handler runs. Returns whether it had a state.
     ///
-    /// It waits until the key's inbox is empty. A later message begins the key again. Events that it has emitted stay in their streams.
+    /// It waits until the key's inbox is empty. The key is then absent, or has its first state. Events that it has emitted stay in their streams.
     pub fn delete(&self) -> DurableCall<bool> {
         self.prepare(Delete, Some(|| Refusals::None), |_, reply, _| {
             postcard::from_bytes(reply).map_err(|_| Error::UnreadableReply)
@@ -300,6 +300,7 @@ impl<S> DurableAddr<S> {
             timeout: None,
             callers: None,
             declared: self.declared,
+            is_read: false,
             decode,
         }
     }

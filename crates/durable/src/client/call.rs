@@ -43,6 +43,8 @@ pub struct DurableCall<R> {
     pub(crate) timeout: Option<Duration>,
     pub(crate) callers: Option<Callers>,
     pub(crate) declared: DeclaredTag,
+    /// Its turn fails if it would change anything.
+    pub(crate) is_read: bool,
     pub(crate) decode: Decode<R>,
 }
 
@@ -134,6 +136,7 @@ impl<R: 'static> IntoFuture for DurableCall<R> {
             timeout,
             callers,
             declared,
+            is_read,
             decode,
         } = self;
         let deadline = client.deadline(timeout);
@@ -149,6 +152,7 @@ impl<R: 'static> IntoFuture for DurableCall<R> {
                 idempotency_key,
                 callers,
                 declared,
+                is_read,
             };
             let (signature, reply) = signed::unframe(client.call(request, deadline).await?);
             decode(&client.system, &reply, &signature)

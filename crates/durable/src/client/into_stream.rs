@@ -42,7 +42,7 @@ impl<T> fmt::Debug for Items<T> {
     }
 }
 
-impl<K: DeserializeOwned + 'static, V: DeserializeOwned + 'static, O: 'static> Query<K, V, O> {
+impl<K: DeserializeOwned + 'static, V: 'static, O: 'static> Query<K, V, O> {
     /// The results of [`next`](Self::next) as a `futures::Stream`.
     pub fn into_stream(self) -> Items<(K, V)>
     where

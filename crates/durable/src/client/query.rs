@@ -1,4 +1,4 @@
-//! Paging through a collection or an index from outside.
+//! Paging through a collection, an index or a kind from outside.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -6,6 +6,7 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
 
+use genserver::System;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shards::rows::Span;
@@ -21,7 +22,7 @@ use crate::format::encoding::{self, ordered};
 use crate::format::sort_key::{ElementText, HasOrder, Ordered, SortKey};
 use crate::format::wire::Table;
 
-/// The rows of a [collection](crate::Durable::rows) or an [index](crate::Durable::index), in ascending order.
+/// The rows of a [collection](crate::Durable::rows), an [index](crate::Durable::index) or a [scan](crate::Durable::scan), in ascending order.
 ///
 /// Keys sort as those of a [`Map`](crate::Map) do. `O` keeps a query of [`AsStored`](crate::AsStored) keys from being read without
 /// [`in_stored_order`](Self::in_stored_order).
@@ -44,9 +45,12 @@ use crate::format::wire::Table;
 #[must_use = "nothing is read until `next` or `take` is awaited"]
 pub struct Query<K, V, O = Ordered> {
     reader: RowReader,
-    rows: PhantomData<fn() -> (K, V)>,
+    decode: DecodeRow<K, V>,
     order: PhantomData<fn() -> O>,
 }
+
+/// Takes the key and the value of a row. Call it in the scope of the system.
+pub(crate) type DecodeRow<K, V> = fn(&System, &[u8], &[u8]) -> Result<(K, V), Error>;
 
 /// The first elements of the keys of an index.
 #[derive(Debug)]
@@ -62,6 +66,12 @@ impl ParsedPrefix {
         Some(Self(ordered::with_elements(&bytes)))
     }
 
+    /// The keys from those that begin with `from`, and below those that begin with `to`.
+    pub(crate) fn range(from: Option<&Self>, to: Option<&Self>) -> Span {
+        let below = |prefix: &Self| ordered::joined(&prefix.0.from, &[ordered::END]);
+        Span::new(from.map_or(ordered::all().from, below), to.map_or(ordered::all().until, below))
+    }
+
     /// Whether a key begins with it.
     pub fn matches(&self, key: &impl SortKey) -> bool {
         ordered::encode(key).is_ok_and(|key| self.0.from <= key && key < self.0.until)
@@ -70,8 +80,29 @@ impl ParsedPrefix {
 
 impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
     pub(crate) fn new(client: Arc<Client>, table: Result<Table, Error>) -> Self {
+        Self::decoded_by(client, table, decode_plain)
+    }
+}
+
+impl<K: DeserializeOwned, V, O> Query<K, V, O> {
+    pub(crate) fn decoded_by(
+        client: Arc<Client>,
+        table: Result<Table, Error>,
+        decode: DecodeRow<K, V>,
+    ) -> Self {
         let reader = RowReader::new(client, table, KeyModel::of::<K>(), KeyType::reading::<K>());
-        Self { reader, rows: PhantomData, order: PhantomData }
+        Self { reader, decode, order: PhantomData }
+    }
+
+    /// The same entries of an index, each with the state of its key. It fails unless the index is one of `kind`.
+    pub(crate) fn joined<T>(mut self, kind: Option<&str>, decode: DecodeRow<K, T>) -> Query<K, T, O> {
+        self.reader.table = self.reader.table.and_then(|table| match table {
+            Table::Index { kind: own, name } if kind.is_none_or(|kind| kind == own) => {
+                Ok(Table::IndexWithStates { kind: own, name })
+            }
+            _ => Err(Error::invalid("`with_states` needs an index, and the kind that it belongs to")),
+        });
+        Query { reader: self.reader, decode, order: PhantomData }.restart()
     }
 
     /// Leaves the rows with keys in this range.
@@ -83,12 +114,32 @@ impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
     }
 
     /// Leaves the rows whose key is this value, or is a tuple that begins with this value or with the elements of this tuple.
+    ///
+    /// The keys of a scan have no elements, so it fails as [`Error::Invalid`] there.
     pub fn prefix<P: Serialize + ?Sized>(self, first: &P) -> Self {
-        self.within(ordered::prefix(first), |selection| &mut selection.prefixes)
+        let span = match self.reader.table {
+            Ok(Table::States { .. } | Table::Rows { .. }) => {
+                Err("a scan has no `prefix`: write `starts_with` for the beginning of its keys".to_owned())
+            }
+            _ => ordered::prefix(first),
+        };
+        self.within(span, |selection| &mut selection.prefixes)
+    }
+
+    /// Leaves the rows whose key begins with this text. In a tuple it applies to the element after the [`prefix`](Self::prefix), or to the first.
+    ///
+    /// Case matters. It fails as [`Error::Invalid`] if that element is not stored as a text. A later call replaces the text.
+    pub fn starts_with(mut self, text: &str) -> Self {
+        self.reader.selection.text = Some(ordered::text_start(text.as_bytes()));
+        self.restart()
     }
 
     pub(crate) fn within_prefix(self, prefix: Span) -> Self {
         self.within(Ok(prefix), |selection| &mut selection.prefixes)
+    }
+
+    pub(crate) fn within_range(self, range: Span) -> Self {
+        self.within(Ok(range), |selection| &mut selection.ranges)
     }
 
     /// Reads in descending order.
@@ -102,7 +153,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
     /// A query of [`AsStored`](crate::AsStored) keys needs it.
     pub fn in_stored_order(mut self) -> Query<K, V> {
         self.reader.selection = self.reader.selection.in_stored_order();
-        Query { reader: self.reader, rows: PhantomData, order: PhantomData }.restart()
+        Query { reader: self.reader, decode: self.decode, order: PhantomData }.restart()
     }
 
     /// Begins after the row of a [`cursor`](Self::cursor). That of another collection, index or store fails as [`Error::Invalid`].
@@ -122,7 +173,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
     pub fn cursor(&self) -> Option<String> {
         Some(cursor::write(
             self.reader.last.as_ref()?,
-            &(self.reader.store?.store().id, self.reader.table.as_ref().ok()?),
+            &(self.reader.store?.store().id, self.reader.table.as_ref().ok()?.without_states()),
         ))
     }
 
@@ -136,7 +187,8 @@ impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
     where
         O: HasOrder,
     {
-        self.reader.read(1, PAGE_ROWS).await?;
+        let has_states = matches!(self.reader.table, Ok(Table::IndexWithStates { .. }));
+        self.reader.read(1, if has_states { PAGE_STATES } else { PAGE_ROWS }).await?;
         let Some((key, value)) = self.reader.taken.front() else { return Ok(None) };
         let row = self.decode(key, value);
         self.reader.pass(1);
@@ -161,17 +213,47 @@ impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
         Ok(rows)
     }
 
+    /// The number of all its rows, whatever its cursor and whichever it has returned. The shards count them, and send no row.
+    ///
+    /// Like pages, a count is not one snapshot. The future borrows nothing, so it can run beside [`take`](Self::take).
+    ///
+    /// # Errors
+    ///
+    /// As for [`next`](Self::next).
+    pub fn count(&self) -> impl Future<Output = Result<u64, Error>> + Send + use<K, V, O>
+    where
+        O: HasOrder,
+    {
+        self.count_up_to(u64::MAX)
+    }
+
+    /// Like [`count`](Self::count), and it stops at `limit`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`next`](Self::next).
+    pub fn count_up_to(&self, limit: u64) -> impl Future<Output = Result<u64, Error>> + Send + use<K, V, O>
+    where
+        O: HasOrder,
+    {
+        self.reader.count(limit)
+    }
+
     /// A query of all rows of the same table.
     pub(super) fn whole(&self) -> Self {
-        let mut whole = Self::new(Arc::clone(&self.reader.client), self.reader.table.clone());
-        whole.reader.timeout = self.reader.timeout;
+        let mut whole = self.rewound();
+        whole.reader.selection = Selection::default();
         whole
+    }
+
+    /// A query of the same rows that has neither a cursor nor read anything.
+    pub(super) fn rewound(&self) -> Self {
+        Self { reader: self.reader.rewound(), decode: self.decode, order: PhantomData }
     }
 
     /// A copy of a query that has not been read, with its direction and its cursor.
     pub(super) fn unread_copy(&self) -> Self {
-        let mut copy = self.whole();
-        copy.reader.selection = self.reader.selection.clone();
+        let mut copy = self.rewound();
         copy.reader.start.clone_from(&self.reader.start);
         copy
     }
@@ -197,18 +279,27 @@ impl<K: DeserializeOwned, V: DeserializeOwned, O> Query<K, V, O> {
         self
     }
 
-    /// An index has the key's name after the indexed value.
     fn decode(&self, key: &[u8], value: &[u8]) -> Result<(K, V), Error> {
-        let decode = || {
-            let (key, name) = ordered::decode(key)?;
-            let name = stored::Tree::Text(String::from_utf8_lossy(name).into_owned());
-            Ok((
-                key,
-                if value.is_empty() { stored::decode(&name.encode()) } else { stored::decode_exact(value) }?,
-            ))
-        };
-        self.reader.client.system.scope(decode).map_err(|_: String| encoding::unreadable::<(K, V)>())
+        let system = &self.reader.client.system;
+        system.scope(|| (self.decode)(system, key, value))
     }
+}
+
+/// An index has the key's name after the indexed value.
+fn decode_plain<K: DeserializeOwned, V: DeserializeOwned>(
+    _: &System,
+    key: &[u8],
+    value: &[u8],
+) -> Result<(K, V), Error> {
+    let decode = || {
+        let (key, name) = ordered::decode(key)?;
+        let name = stored::Tree::Text(String::from_utf8_lossy(name).into_owned());
+        Ok((
+            key,
+            if value.is_empty() { stored::decode(&name.encode()) } else { stored::decode_exact(value) }?,
+        ))
+    };
+    decode().map_err(|_: String| encoding::unreadable::<(K, V)>())
 }
 
 impl<K, V, O> fmt::Debug for Query<K, V, O> {
@@ -218,3 +309,5 @@ impl<K, V, O> fmt::Debug for Query<K, V, O> {
 }
 
 const PAGE_ROWS: usize = 256;
+/// Each is a lookup of its own, and most readers want one page of a list.
+const PAGE_STATES: usize = 64;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use netkernel::BoxFuture;
 use shards::rows::{Page, Span};
-use shards::{KeyHash, ShardMap};
+use shards::{KeyHash, Route, ShardMap};
 use values::keys::{self, KeyModel, KeyType};
 
 use super::merge::Merge;
@@ -79,7 +79,8 @@ impl RowReader {
         loop {
             let store = self.client.shards(self.client.deadline(self.timeout)).await?;
             if let Some(start) = &self.start {
-                (self.last, self.start) = (Some(cursor::parse(start, &(store.store().id, &table))?), None);
+                (self.last, self.start) =
+                    (Some(cursor::parse(start, &(store.store().id, table.without_states()))?), None);
             }
             if self.store != Some(store) {
                 (self.store, self.scan, self.merging) = (Some(store), None, None);
@@ -134,11 +135,7 @@ impl RowReader {
         wanted: usize,
     ) -> Result<Page, Error> {
         if self.merging.as_ref() != Some(&span) {
-            let routes = match table {
-                Table::Collection { key, .. } => vec![store.owner(KeyHash::of(key.as_str()))],
-                Table::Index { .. } => store.routes().collect(),
-            };
-            self.shards = Merge::new(routes, &span);
+            self.shards = Merge::new(routes(store, table), &span);
             self.merging = Some(span.clone());
         }
         while self.shards.must_fetch() {
@@ -166,27 +163,57 @@ impl RowReader {
             let limit = u32::try_from(share.saturating_mul(1 << pages.min(8))).unwrap_or(u32::MAX);
             Operation::Page { table: table.clone(), span: rest.clone(), limit }
         };
-        let range = &self.selection.as_stored();
-        let Self { client, key_type, last, model, .. } = self;
-        let check = |example: &[u8]| match table {
-            Table::Index { kind, name } => client.system.scope(|| {
-                if !key_type.bounds_fit([&range.from, &range.until], example) {
-                    return Err(Error::IndexIncomplete { kind: kind.clone(), index: name.clone() });
-                }
-                if last.as_ref().is_some_and(|last| !key_type.cursor_fits(last, example)) {
-                    return Err(Error::invalid(format_args!(
-                        "the cursor is from a time when the keys of the index `{name}` had another type"
-                    )));
-                }
-                Ok(())
-            }),
-            Table::Collection { .. }
-                if client.system.scope(|| key_type.bounds_fit([&range.from, &range.until], example)) =>
-            {
-                Ok(())
-            }
-            Table::Collection { .. } => Err(Error::invalid(keys::misfit(model.name))),
-        };
+        let Self { client, selection, key_type, last, model, .. } = self;
+        let bounds = Bounds { table, selection, key_type: *key_type, model: *model, last: last.as_deref() };
+        let check = |example: &[u8]| client.system.scope(|| bounds.check(example));
         self.shards.fetch_checked(client, page, client.deadline(self.timeout), check).await
+    }
+
+    /// A reader of the same rows that has neither a cursor nor read anything.
+    pub(super) fn rewound(&self) -> Self {
+        let new = Self::new(Arc::clone(&self.client), self.table.clone(), self.model, self.key_type);
+        Self { selection: self.selection.clone(), timeout: self.timeout, ..new }
+    }
+}
+
+/// The shards that may have rows of a table.
+pub(super) fn routes(store: ShardMap, table: &Table) -> Vec<Route> {
+    match table.owner() {
+        Some(key) => vec![store.owner(KeyHash::of(key.as_str()))],
+        None => store.routes().collect(),
+    }
+}
+
+/// What a query compares the stored keys with.
+pub(super) struct Bounds<'a> {
+    pub(super) table: &'a Table,
+    pub(super) selection: &'a Selection,
+    pub(super) key_type: KeyType,
+    pub(super) model: KeyModel,
+    pub(super) last: Option<&'a [u8]>,
+}
+
+impl Bounds<'_> {
+    /// Fails if they have another type than this key of the table, because they would select all rows or none.
+    pub(super) fn check(&self, example: &[u8]) -> Result<(), Error> {
+        if !self.selection.text_fits(example) {
+            return Err(Error::invalid(
+                "`starts_with` needs a text as the first element of the keys, or after their prefix",
+            ));
+        }
+        let range = self.selection.as_stored();
+        let fits = self.key_type.bounds_fit([&range.from, &range.until], example);
+        match self.table.index() {
+            None if !fits => Err(Error::invalid(keys::misfit(self.model.name))),
+            Some(name) if !fits => {
+                Err(Error::IndexIncomplete { kind: self.table.kind().to_owned(), index: name.to_owned() })
+            }
+            Some(name) if self.last.is_some_and(|last| !self.key_type.cursor_fits(last, example)) => {
+                Err(Error::invalid(format_args!(
+                    "the cursor is from a time when the keys of the index `{name}` had another type"
+                )))
+            }
+            None | Some(_) => Ok(()),
+        }
     }
 }

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::ops::Bound;
 
-use serde::de::DeserializeOwned;
 use shards::rows::Span;
 use values::keys::tool_keys::{self, Role};
 use values::stored::Value;
@@ -34,7 +33,7 @@ pub struct ToolQuery<V> {
     exact: Option<Span>,
 }
 
-impl<V: DeserializeOwned> ToolQuery<V> {
+impl<V> ToolQuery<V> {
     /// `query` has no range, and has not been read.
     #[must_use]
     pub fn new(query: Query<Value, V>, bounds: JsonBounds) -> Self {
@@ -68,6 +67,25 @@ impl<V: DeserializeOwned> ToolQuery<V> {
         }
         *self = query;
         Ok(row)
+    }
+
+    /// As [`Query::count_up_to`].
+    ///
+    /// # Errors
+    ///
+    /// As for [`next`](Self::next).
+    pub async fn count_up_to(&self, limit: u64) -> Result<u64, Error> {
+        let mut all =
+            Self { query: self.query.rewound(), bounds: self.bounds.clone(), exact: self.exact.clone() };
+        let mut count = 0;
+        // The first row settles the bounds.
+        while count < limit && all.next().await?.is_some() {
+            if all.exact.is_none() {
+                return all.query.count_up_to(limit).await;
+            }
+            count += 1;
+        }
+        Ok(count)
     }
 
     async fn next_within(&mut self) -> Result<Option<(Value, V)>, Error> {

@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::client::address::DurableAddr;
 use crate::error::Error;
 use crate::format::registers::{KIND_PREFIX, without_names};
-use crate::format::wire::{Decided, Part, TURN_BYTES_MAX};
+use crate::format::wire::{Decided, Delete, Part, TURN_BYTES_MAX};
 
 /// Calls that take effect together, from [`Caller::atomically`](crate::Caller::atomically). Await it.
 ///
@@ -167,6 +167,11 @@ pub(crate) fn lock_order(parts: &[Part]) -> Result<Vec<usize>, Error> {
             "a transaction of {} calls: expected 1 to {KEYS_MAX}",
             parts.len()
         )));
+    }
+    if parts.iter().any(|part| part.message.is::<Delete>()) {
+        return Err(Error::invalid(
+            "`delete` cannot be in a transaction: call a handler that returns `Outcome::Stop`",
+        ));
     }
     let bytes = parts
         .iter()

@@ -1,6 +1,7 @@
 //! The types of a collection's rows, for whatever reads them outside a turn. `Map` and `Log` deserialise without bounds, so `#[derive(Wire)]` finds them.
 
 use std::any::Any;
+use std::cell::RefCell;
 
 use bytes::Bytes;
 use genserver::__private::{AnyRows, KeySearch};
@@ -75,6 +76,62 @@ fn no_rows(_: &'static str) -> [Structure; 2] {
 pub(crate) fn stored_structure<S: Wire>() -> Structure {
     let rows = |name| RowType::find::<S>(name).map_or_else(|| no_rows(name), |of| (of.stored_structures)());
     in_state(None, true, || Structure::of_stored::<S>(&rows)).0
+}
+
+/// A collection in a field that each state of a type has. One in an `Option`, a list or a variant is none.
+pub(crate) struct DeclaredCollection {
+    /// For each field on the way to it, the name and the aliases.
+    pub(crate) path: Vec<Vec<String>>,
+    pub(crate) is_log: bool,
+    pub(crate) of: Option<RowType>,
+}
+
+impl DeclaredCollection {
+    pub(crate) fn all_of<S: Wire>() -> Vec<Self> {
+        let types = RefCell::new(Vec::new());
+        let rows = |name| {
+            types.borrow_mut().push(RowType::find::<S>(name));
+            no_rows(name)
+        };
+        let structure = in_state(None, true, || Structure::of_stored::<S>(&rows)).0;
+        let mut found = Vec::new();
+        Self::find(&structure, Some(&[]), &mut types.into_inner().into_iter(), &mut found);
+        found
+    }
+
+    /// `types` has one item for each collection of the structure, in order. `path` is `None` in a part that a state may lack.
+    fn find(
+        structure: &Structure,
+        path: Option<&[Vec<String>]>,
+        types: &mut dyn Iterator<Item = Option<RowType>>,
+        found: &mut Vec<Self>,
+    ) {
+        let mut optional =
+            |parts: Vec<&Structure>| parts.into_iter().for_each(|part| Self::find(part, None, types, found));
+        match structure.opened() {
+            Structure::Option(part) | Structure::List(part) => optional(vec![part]),
+            Structure::Map(key, value) => optional(vec![key, value]),
+            Structure::Tuple(parts) => optional(parts.iter().collect()),
+            Structure::Enum(variants) => optional(variants.iter().map(|variant| &variant.of).collect()),
+            Structure::Struct(fields) => {
+                for field in fields {
+                    let path = path.map(|path| [path, std::slice::from_ref(&field.names)].concat());
+                    Self::find(&field.of, path.as_deref(), types, found);
+                }
+            }
+            collection @ (Structure::Log(_) | Structure::Rows(..)) => {
+                let (is_log, of) = (matches!(collection, Structure::Log(_)), types.next().flatten());
+                found.extend(path.map(|path| Self { path: path.to_vec(), is_log, of }));
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether a dotted path leads to it.
+    pub(crate) fn is_at(&self, path: &str) -> bool {
+        path.split('.').count() == self.path.len()
+            && path.split('.').zip(&self.path).all(|(step, names)| names.iter().any(|name| name == step))
+    }
 }
 
 pub(crate) const UNKNOWN_ROWS: &str =

@@ -18,7 +18,7 @@ use crate::format::rows::terms::TermId;
 use crate::format::rows::turns::state as state_row;
 use crate::format::rows::{self, Expiring};
 use crate::format::wire::{Entries, Position, Reply};
-use crate::leader::reads::{self, Found, Ready};
+use crate::leader::reads::{self, Extent, Found, Ready};
 use crate::leader::terms::Witnessed;
 use crate::leader::{Leader, State};
 
@@ -63,11 +63,11 @@ pub(crate) fn page(
     key: &Key,
     field: &str,
     mut span: Span,
-    limit: usize,
+    extent: Extent,
 ) -> Result<Found, Unread> {
     let header = match header(leader, (state, cached), key, field)? {
         Ok(Some(header)) => header,
-        Ok(None) => return Ok(Found::Now(Reply::done(&rows::Page::default()))),
+        Ok(None) => return Ok(Found::Now(extent.reply(rows::Page::default(), ()))),
         Err(error) => return Ok(Found::Now(Reply::Failed(error))),
     };
     header.clamp(&mut span);
@@ -77,7 +77,7 @@ pub(crate) fn page(
         Header::Map { .. } | Header::Log { .. } => None,
     };
     with_known_names(
-        Found::page_with(state, prefix, &span, limit, example),
+        Found::page_with(state, prefix, &span, extent, example),
         (leader, state, cached),
         key,
         header.id(),

@@ -113,9 +113,7 @@ impl Shard<'_> {
         is_stored: bool,
     ) -> Result<Tried, Error> {
         let system = &self.leader.node.system;
-        let owner = owner.clone().map_or_else(|| describe::first_state(self.leader, self.kind, key), Ok)?;
-        let types = describe::row_types(system, self.kind, &owner).map_err(Error::invalid)?;
-        let of = types.into_iter().find(|(path, ..)| path == field).and_then(|(.., of)| of);
+        let of = describe::row_type(self.leader, self.kind, (key, field), owner.clone())?;
         let of = of.ok_or_else(|| Error::invalid(format_args!("`{field}`: {UNKNOWN_ROWS}")))?;
         let read = |value: &[u8]| {
             if is_stored { Ok((of.rewrite)(value, Form::Readable)?.0) } else { (of.value)(value) }

@@ -9,28 +9,31 @@ mod check;
 
 use bytes::Bytes;
 use shards::Unread;
-use shards::rows::Span;
 
 use crate::books::Cached;
 use crate::error::Error;
 use crate::format::rows::end_of;
 use crate::format::rows::indexes::{Fingerprint, entries};
 use crate::format::wire::Reply;
-use crate::leader::reads::Found;
 use crate::leader::{Leader, State};
 
-/// A page of an index. The caller retries until the index is complete.
-pub(crate) fn page(
+/// Where the entries of an index are.
+pub(crate) struct Entries {
+    pub(crate) prefix: Bytes,
+    /// The key of any of them, which shows a caller whether its bounds have the right type.
+    pub(crate) example: Option<Bytes>,
+}
+
+/// The error has the caller retry until the index is complete.
+pub(crate) fn locate(
     leader: &Leader,
     (state, cached): (&State, &Cached<'_>),
     (kind, name): (&str, &str),
     expected: Option<Fingerprint>,
-    span: &Span,
-    limit: usize,
-) -> Result<Found, Unread> {
+) -> Result<Result<Entries, Reply>, Unread> {
     let Some(index) = state.indexes.complete(&leader.node, (kind, name), expected) else {
         let cause = Error::IndexIncomplete { kind: kind.to_owned(), index: name.to_owned() };
-        return Ok(Found::Now(Reply::Retry { leader: None, cause }));
+        return Ok(Err(Reply::Retry { leader: None, cause }));
     };
     let prefix = entries(index.registered.id);
     if index.example.get().is_none()
@@ -38,5 +41,5 @@ pub(crate) fn page(
     {
         index.example.get_or_init(|| Bytes::copy_from_slice(&row[prefix.len()..]));
     }
-    Ok(Found::page_with(state, prefix, span, limit, index.example.get().cloned()))
+    Ok(Ok(Entries { prefix, example: index.example.get().cloned() }))
 }

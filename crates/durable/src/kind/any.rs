@@ -12,7 +12,7 @@ use values::stored::{self, forms};
 
 use super::index::Function;
 use super::{Kind, Options};
-use crate::collections::row_type::RowType;
+use crate::collections::row_type::{DeclaredCollection, RowType};
 use crate::collections::{Handle, in_state};
 use crate::effects::Effects;
 use crate::error::Error;
@@ -37,7 +37,7 @@ pub(crate) trait AnyKind: Send + Sync {
     /// Prepares the server of a key from its stored state, with its `init` staged.
     fn load_stored(&self, start: Start<'_>, stored: &Tagged, reader: usize) -> Result<Loaded, Unloaded>;
 
-    /// The same for a new key.
+    /// The same for a key without one. If it is absent, nothing is staged.
     fn load_first(&self, start: Start<'_>) -> Result<Loaded, Error>;
 
     /// Of its state.
@@ -46,10 +46,15 @@ pub(crate) trait AnyKind: Send + Sync {
     fn messages(&self, system: &System) -> Vec<MessageInfo>;
 
     fn find_row_type(&self, collection: &'static str) -> Option<RowType>;
+
+    /// The collections that each of its states has.
+    fn declared_collections(&self) -> Vec<DeclaredCollection>;
 }
 
 type Look<'a> = &'a mut dyn FnMut(&dyn State, Ignored);
 type Loaded = (Box<dyn Server>, Ignored);
+/// A form, and the encoding in it of a state that was read back.
+type Witness = (Form, Vec<u8>);
 pub(crate) type TypedHeaders = Vec<(Header, &'static str)>;
 
 /// What a server begins with, besides its state.
@@ -112,20 +117,21 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 
     fn load_stored(&self, start: Start<'_>, stored: &Tagged, reader: usize) -> Result<Loaded, Unloaded> {
         match self.read(start.system, stored, reader, Some(start.link)) {
-            Ok((state, ignored)) => Ok((self.start(start, state).map_err(Unloaded::Failed)?, ignored)),
+            Ok((state, ignored)) => Ok((self.start(start, Some(state)).map_err(Unloaded::Failed)?, ignored)),
             Err(reason) => Err(Unloaded::Unreadable(reason)),
         }
     }
 
     fn load_first(&self, start: Start<'_>) -> Result<Loaded, Error> {
         let (key, mut ignored) = (start.link.key.name(), Ignored::default());
+        let Some(begin) = &self.begin else { return Ok((self.start(start, None)?, ignored)) };
         let state = contain(|| {
-            let state = (self.begin)(key);
-            let again = || first_state::encoded(&(self.begin)(key));
+            let state = begin(key);
+            let again = || first_state::encoded(&begin(key));
             ignored.lacks_fields = self.untyped.first_state.varies(key, &state, &again);
             state
         })?;
-        Ok((self.start(start, state)?, ignored))
+        Ok((self.start(start, Some(state))?, ignored))
     }
 
     fn structure(&self) -> Structure {
@@ -138,6 +144,10 @@ impl<S: GenServer + Wire> AnyKind for Kind<S> {
 
     fn find_row_type(&self, collection: &'static str) -> Option<RowType> {
         RowType::find::<S>(collection)
+    }
+
+    fn declared_collections(&self) -> Vec<DeclaredCollection> {
+        DeclaredCollection::all_of::<S>()
     }
 }
 
@@ -157,9 +167,14 @@ impl<S: GenServer + Wire> Kind<S> {
         }
     }
 
-    fn start(&self, Start { system, link }: Start<'_>, state: S) -> Result<Box<dyn Server>, Error> {
+    fn start(&self, Start { system, link }: Start<'_>, state: Option<S>) -> Result<Box<dyn Server>, Error> {
         let (key, resources) = (&link.key, self.untyped.options.resources.clone());
-        match Stepped::new(system, state, key.clone(), Effects::new(Arc::clone(link))) {
+        let effects = Effects::new(Arc::clone(link));
+        let server = match state {
+            Some(state) => Stepped::new(system, state, key.clone(), effects),
+            None => Stepped::absent(system, key.clone(), effects),
+        };
+        match server {
             Ok(server) => Ok(Box::new(server.counted_as("durable", key.kind()).resources(resources))),
             Err(error) => Err(Error::invalid(error)),
         }
@@ -270,6 +285,22 @@ impl dyn AnyKind + '_ {
     pub(crate) fn examine(&self, system: &System, stored: &Tagged) -> Result<(Values, Ignored), Unsound> {
         self.with_state(system, stored, |state, ignored| Ok((self.values(state)?, ignored)))
             .map_err(Unsound::Unreadable)?
+    }
+
+    /// Like [`examine`](Self::examine). Unless `newest` is certain to be its form, it also gives the copy in its [witness](forms::witness) form.
+    pub(crate) fn examine_with_witness(
+        &self,
+        system: &System,
+        stored: &Tagged,
+        newest: Option<Form>,
+    ) -> Result<(Values, Ignored, Option<Witness>), Unsound> {
+        self.with_state(system, stored, |state, ignored| {
+            let uncertain = newest.filter(|newest| !forms::is_certain(&stored.body, *newest, &ignored));
+            let form = uncertain.and_then(|newest| forms::witness(&stored.body, newest, &ignored));
+            let copy = |form| contain(|| in_state(None, true, || state.to_cbor(form)).0).ok()?.ok();
+            Ok((self.values(state)?, ignored, form.and_then(|form| Some((form, copy(form)?)))))
+        })
+        .map_err(Unsound::Unreadable)?
     }
 
     /// The values in the indexes of a state of this kind.

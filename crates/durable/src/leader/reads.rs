@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use keyed::Key;
-use netkernel::{Responder, host};
+use netkernel::Responder;
+use netkernel::host::{self, Limit};
 use serde::Serialize;
 use shards::rows::Span;
 use shards::{Broken, Reading, Unread};
@@ -19,13 +20,37 @@ use crate::books::Cached;
 use crate::error::Error;
 use crate::format::encoding::ordered;
 use crate::format::rows::{self, Page};
-use crate::format::wire::Reply;
+use crate::format::wire::{Counted, Reply};
 
 /// What a read has found under the leader's lock.
 pub(crate) enum Found {
     Now(Reply),
     /// A reply to make of a page, in whose span only this many rows can exist.
     Later(Box<Reading>, usize, Box<dyn FnOnce(Page) -> Reply + Send>),
+}
+
+/// How many rows of a page a caller wants, and whether it only counts them.
+#[derive(Clone, Copy)]
+pub(crate) struct Extent {
+    pub(crate) limit: usize,
+    pub(crate) only_counts: bool,
+}
+
+impl Extent {
+    pub(crate) fn rows(limit: u32) -> Self {
+        Self { limit: ROWS_MAX.min(limit as usize), only_counts: false }
+    }
+
+    pub(crate) fn count(limit: u32) -> Self {
+        Self { limit: COUNTED_MAX.get().min(limit as usize), only_counts: true }
+    }
+
+    pub(crate) fn reply(self, page: Page, trailer: impl Serialize) -> Reply {
+        match self.only_counts {
+            true => Reply::done(&(Counted { rows: page.rows.len() as u64, next: page.next }, trailer)),
+            false => Reply::done(&(page, trailer)),
+        }
+    }
 }
 
 /// `None` if there is nothing to reply yet.
@@ -37,14 +62,14 @@ impl Found {
         state: &State,
         prefix: Bytes,
         span: &Span,
-        limit: usize,
+        extent: Extent,
         trailer: impl Serialize + Send + 'static,
     ) -> Self {
-        let reading = state.gate.read(ordered::under(&prefix, span), limit.min(ROWS_MAX));
+        let reading = state.gate.read(ordered::under(&prefix, span), extent.limit);
         Self::Later(
             Box::new(reading),
             usize::MAX,
-            Box::new(move |page| Reply::done(&(rows::without_prefix(page, &prefix), trailer))),
+            Box::new(move |page| extent.reply(rows::without_prefix(page, &prefix), trailer)),
         )
     }
 
@@ -149,4 +174,6 @@ pub(super) const RUNNING_MAX: usize = 8;
 /// The followers and readers that may wait at one leader.
 pub(super) const WAITING_MAX: usize = 16_384;
 const ROWS_MAX: usize = 1_024;
+/// Those that are in memory are copied under the leader's lock.
+const COUNTED_MAX: Limit = Limit::new("rows of a page of a count", 4_096, 1);
 const WAIT_MAX: Duration = Duration::from_secs(30);

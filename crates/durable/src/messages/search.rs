@@ -23,11 +23,12 @@ pub(crate) async fn answer(
     responder: Responder,
 ) -> Result<(), Broken> {
     let _permit = leader.running_reads.acquire().await;
+    let mut with_reminders = Vec::new();
     let is_found = match place {
         MessagePlace::Outbox => is_in_outbox(&leader, prefix.as_str()).await?,
-        MessagePlace::Inbox => is_in_an_inbox(&leader, prefix.as_str()).await?,
+        MessagePlace::Inbox => is_in_an_inbox(&leader, prefix.as_str(), &mut with_reminders).await?,
     };
-    leader.reply(&mut leader.state(), responder, Reply::done(&is_found));
+    leader.reply(&mut leader.state(), responder, Reply::done(&(is_found, with_reminders)));
     Ok(())
 }
 
@@ -82,8 +83,13 @@ async fn has_row<T: DeserializeOwned>(
     Ok(false)
 }
 
-/// The rows are sorted by the length of their keys first, so it seeks the prefix once for each length.
-async fn is_in_an_inbox(leader: &Leader, prefix: &str) -> Result<bool, Broken> {
+/// The rows are sorted by the length of their keys first, so it seeks the prefix once for each length. It notes a page of the keys
+/// that it passes because of their reminders.
+async fn is_in_an_inbox(
+    leader: &Leader,
+    prefix: &str,
+    with_reminders: &mut Vec<Key>,
+) -> Result<bool, Broken> {
     let mut from = Bytes::from_static(Row::Item.prefix());
     while let Some((row, _)) = leader.first(from, &end_of(Row::Item.prefix())).await? {
         let (key, reminder) = leader.term.health.parsed(parse_scheduled(&row))?;
@@ -91,7 +97,10 @@ async fn is_in_an_inbox(leader: &Leader, prefix: &str) -> Result<bool, Broken> {
         let wanted = Bytes::from([same_length, prefix.as_bytes()].concat());
         from = match key.as_str().starts_with(prefix) {
             true if reminder.is_none() => return Ok(true),
-            true => message(&key, 0),
+            true => {
+                with_reminders.extend((with_reminders.len() < PAGE_ROWS).then(|| key.clone()));
+                message(&key, 0)
+            }
             false if row < wanted => wanted,
             false => end_of(same_length),
         };

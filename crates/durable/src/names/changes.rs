@@ -104,7 +104,7 @@ impl<T: 'static> Name for Changes<T> {
     }
 }
 
-fn decode_state<S: Wire>(system: &System, change: StoredChange) -> Result<S, String> {
+pub(super) fn decode_state<S: Wire>(system: &System, change: StoredChange) -> Result<S, String> {
     let state = change.into_state()?;
     let (tag, version) = (encoding::tag_of(&state), state.version);
     if (tag, version) != (S::TAG, S::VERSION) {

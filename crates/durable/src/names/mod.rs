@@ -35,6 +35,7 @@
 //! A name has 1 to 64 bytes without `/`, and does not begin with `$`. In a constant, any other name is a compile error.
 
 mod changes;
+mod lists;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -137,6 +138,7 @@ impl<S: GenServer + Wire> Server<S> {
         if let Some((tag, version)) = Routes::<S>::upgrade_hiding_err() {
             return Err(SpawnError::HiddenErr { kind: self.name.to_owned(), tag: tag.to_owned(), version });
         }
+        kind.check_first_state()?;
         SpawnError::check_names(<dyn AnyKind>::indexes(kind))
     }
 

@@ -51,6 +51,11 @@ impl Failure {
             && !self.error().is_disk_full()
     }
 
+    /// Whether the item is set aside at once. Until its key is created or deleted, each retry would fail and hold up the others.
+    pub(super) fn awaits_operator(&self) -> bool {
+        matches!(self, Self::Turn(Error::NotFound { .. } | Error::AlreadyExists { .. }))
+    }
+
     /// `before` is what was known of the item.
     pub(super) fn into_trouble(self, before: Trouble) -> Trouble {
         match self {

@@ -350,8 +350,8 @@ impl Items {
             last_error: Some(failure.text()),
             ..old.clone()
         };
-        let is_set_aside =
-            retry.sets_aside(failures) && failure.is_own_fault() && self.can_set_aside(item).await?;
+        let is_given_up = failure.awaits_operator() || (retry.sets_aside(failures) && failure.is_own_fault());
+        let is_set_aside = is_given_up && self.can_set_aside(item).await?;
         let (mut state, before) =
             leader.lock_with(|_, cached| items::trouble(&leader.term, cached, &item.row)).await?;
         let (mut plan, mut row) = (Plan::default(), item.row.clone());

@@ -4,8 +4,11 @@ use genserver::{Callers, Cx, GenServer, JsonFailure, JsonRequest, Wire};
 use values::signature::Structure;
 use values::stored::Value;
 
+use crate::client::address::Durable;
 use crate::client::call::DurableCall;
 use crate::client::changes::{RowChange, decode_row, decode_untyped};
+use crate::client::listed;
+use crate::client::query::Query;
 use crate::client::registers::Write;
 use crate::client::transaction::Transaction;
 pub use crate::collections::is_named_form;
@@ -42,6 +45,10 @@ pub trait ForeignKind: Sized {
     where
         F: Future<Output = Result<String, JsonFailure>> + Send + 'static;
 
+    /// For servers in other languages: only messages with these tags create a key. Its first state then stands for an absent key.
+    #[must_use]
+    fn created_by(self, tags: Vec<String>) -> Self;
+
     /// Gives the store the types of a kind in Python: its version, those that it upgrades, and the JSON of its state's [`Structure`].
     ///
     /// Its servers must handle [`Rewrite`].
@@ -69,6 +76,11 @@ impl<S: GenServer + Wire> ForeignKind for Kind<S> {
         F: Future<Output = Result<String, JsonFailure>> + Send + 'static,
     {
         self.resource(Foreign(Box::new(move |request| Box::pin(ask(request)))))
+    }
+
+    fn created_by(mut self, tags: Vec<String>) -> Self {
+        self.options_mut().constructors = tags;
+        self
     }
 
     fn described(mut self, version: u32, upgrades: Vec<u32>, structure_json: &str) -> Result<Self, Error> {
@@ -138,6 +150,26 @@ impl ForeignStore for Store {
         feed: Feed<RowChange<Value, Value>>,
     ) -> Result<(), SpawnError> {
         self.node().add_feed(Subject { kind, field: Some(field) }, feed.into_declared(decode_row))
+    }
+}
+
+/// Lists of states without their type.
+pub trait ForeignLists {
+    /// As [`Durable::scan`].
+    fn scan_values(&self) -> Query<String, Value>;
+
+    /// An [index](Durable::index), as [`Query::with_states`] gives it.
+    fn index_with_values(&self, name: &str) -> Query<Value, (String, Value)>;
+}
+
+impl<S> ForeignLists for Durable<S> {
+    fn scan_values(&self) -> Query<String, Value> {
+        self.scan_states(|system, key, value| listed::of_key(system, key, value, decode_untyped))
+    }
+
+    fn index_with_values(&self, name: &str) -> Query<Value, (String, Value)> {
+        self.index::<Value>(name)
+            .joined(None, |system, key, value| listed::of_entry(system, key, value, decode_untyped))
     }
 }
 

@@ -9,7 +9,9 @@ use netkernel::NodeId;
 use shards::{OpenError, Settings};
 
 pub use crate::build_id::build_of_program;
+use crate::client::address::DurableAddr;
 pub use crate::client::barrier::{InTurn, with_requests, without_requests};
+use crate::client::call::DurableCall;
 use crate::client::caller::{Caller, empty_scan};
 pub use crate::client::work::Work;
 use crate::effects::Effects;
@@ -175,4 +177,24 @@ impl<S: GenServer> HostingCx for Cx<S> {
 #[must_use]
 pub const fn checked(name: &'static str, bytes_max: usize) -> &'static str {
     names::checked(name, bytes_max)
+}
+
+/// A call for a gateway.
+pub trait HostingCall {
+    /// Fails the call if its turn would change anything, as that of a handler does.
+    #[must_use]
+    fn only_reading(self) -> Self;
+}
+
+impl<R> HostingCall for DurableCall<R> {
+    fn only_reading(mut self) -> Self {
+        self.is_read = true;
+        self
+    }
+}
+
+/// Whether a call that was [only reading](HostingCall::only_reading) has failed because it would have changed this key.
+#[must_use]
+pub fn would_have_changed<S>(key: &DurableAddr<S>, error: &Error) -> bool {
+    key.key().is_some_and(|key| *error == Error::awaited_change(key))
 }

@@ -102,11 +102,19 @@ pub trait ToolsQuery: Sized {
     /// Like [`prefix`](Query::prefix), for elements that were given as text.
     #[must_use]
     fn parsed_prefix(self, prefix: &ParsedPrefix) -> Self;
+
+    /// Leaves the keys from those that begin with `from`, and below those that begin with `to`.
+    #[must_use]
+    fn parsed_range(self, from: Option<&ParsedPrefix>, to: Option<&ParsedPrefix>) -> Self;
 }
 
-impl<K: DeserializeOwned, V: DeserializeOwned, O> ToolsQuery for Query<K, V, O> {
+impl<K: DeserializeOwned, V, O> ToolsQuery for Query<K, V, O> {
     fn parsed_prefix(self, prefix: &ParsedPrefix) -> Self {
         self.within_prefix(prefix.0.clone())
+    }
+
+    fn parsed_range(self, from: Option<&ParsedPrefix>, to: Option<&ParsedPrefix>) -> Self {
+        self.within_range(ParsedPrefix::range(from, to))
     }
 }
 

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use netkernel::Responder;
 
 use super::{backups, catalog, queries};
-use crate::books::Cached;
 use crate::changes::{consumers, readers};
 use crate::elements::pages as collections;
 use crate::error::Error;
-use crate::format::wire::{Operation, Reply, Table, declared_tags};
+use crate::format::wire::{Operation, Reply, declared_tags};
+use crate::leader::Leader;
 use crate::leader::mailbox::{self, Job};
-use crate::leader::{Leader, State, reads};
+use crate::leader::reads::{self, Extent};
 use crate::messages::{flush, inbox, search};
 use crate::registers::{feed, merging};
 use crate::reminders::failing;
 use crate::streams::readers as stream_readers;
 use crate::transactions::{home, locks};
-use crate::{consumers as consumer, import, indexes, migration, schemas};
+use crate::{consumers as consumer, import, lists, migration, schemas};
 
 pub(super) fn admit(leader: &Arc<Leader>, operation: Operation, trailer: &[u8], responder: Responder) {
     // Calls wait in their mailboxes. All else would pile up at the gate of a leader that has lost its quorum.
@@ -86,17 +86,10 @@ fn execute(leader: &Arc<Leader>, operation: Operation, trailer: &[u8], responder
         }
         Operation::EndTurn(key) => queries::end_turn(leader, &key, responder),
         Operation::Page { table, span, limit } => {
-            let (reading, limit) = (owned(), usize::try_from(limit).unwrap_or(usize::MAX));
-            let expected = postcard::from_bytes(trailer).unwrap_or(None);
-            let find = move |state: &State, cached: &Cached<'_>| match &table {
-                Table::Collection { key, field } => {
-                    collections::page(&reading, (state, cached), key, field, span.clone(), limit)
-                }
-                Table::Index { kind, name } => {
-                    indexes::page(&reading, (state, cached), (kind, name), expected, &span, limit)
-                }
-            };
-            reads::answer(leader, find, responder);
+            lists::answer(leader, (table, span, Extent::rows(limit)), trailer, responder);
+        }
+        Operation::Count { table, span, limit } => {
+            lists::answer(leader, (table.without_states(), span, Extent::count(limit)), trailer, responder);
         }
         Operation::Follow { key, field, from } => {
             collections::follow(leader, key, field, (from, seen()), responder);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use genserver::{JsonRequest, Tagged};
+use genserver::{JsonRequest, Tagged, Wire};
 use keyed::Key;
 use netkernel::Responder;
 use shards::Broken;
@@ -109,8 +109,7 @@ async fn upgraded_by_its_class(leader: &Arc<Leader>, key: &Key, stored: &Tagged)
 
 /// The tag and the JSON of a stored message. A server in another language stores JSON, with its own tag inside.
 fn shown(message: &Tagged) -> (String, Option<String>) {
-    match message
-        .is::<JsonRequest>()
+    match (encoding::tag_of(message) == JsonRequest::TAG)
         .then(|| postcard::from_bytes::<JsonRequest>(&message.body).ok())
         .flatten()
     {

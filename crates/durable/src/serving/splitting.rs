@@ -18,7 +18,7 @@ use crate::format::rows::indexes::{Registered, parse_registration};
 use crate::format::rows::messages::outbox;
 use crate::format::rows::turns::parse_tombstone;
 use crate::format::rows::{Row, parse_keyed};
-use crate::format::wire::{BackupStep, MessagePlace, Operation, Table};
+use crate::format::wire::{BackupStep, MessagePlace, Operation};
 use crate::leader::{Leader, reads};
 
 impl Splitting for Leaders {
@@ -53,12 +53,14 @@ impl Splitting for Leaders {
             | Operation::Inbox(key)
             | Operation::EndTurn(key)
             | Operation::Retry { key: Some(key), .. }
-            | Operation::Page { table: Table::Collection { key, .. }, .. }
             | Operation::Follow { key, .. }
             | Operation::HasMessage { to: key, place: MessagePlace::Inbox, .. }
             | Operation::HasReceipt { key, .. }
             | Operation::DescribeImport { key, .. }
             | Operation::Settle { key, .. } => of(key),
+            Operation::Page { table, .. } | Operation::Count { table, .. } => {
+                table.owner().map_or(Addressee::AllKeys, of)
+            }
             // The check for readiness reads no key, so a split does not affect it.
             Operation::Scan { prefix, .. } if prefix == crate::client::caller::NO_KIND => Addressee::Number,
             Operation::Deliver { .. }
@@ -67,7 +69,6 @@ impl Splitting for Leaders {
             | Operation::Changes { .. }
             | Operation::Backup(..)
             | Operation::Retry { key: None, .. }
-            | Operation::Page { table: Table::Index { .. }, .. }
             | Operation::Events { .. }
             | Operation::RemoveConsumer { .. }
             | Operation::Catalog

@@ -12,11 +12,9 @@ use super::part::ready_reply;
 use super::turn::Cause;
 use crate::books::items::Item;
 use crate::error::Error;
-use crate::format::rows::transactions::TurnRecord;
 use crate::format::signed;
 use crate::format::wire::{Answered, Ask, AskTrailer, Message, TURN_BYTES_MAX, tagged, untagged};
 use crate::messages::calls;
-use crate::reminders::items::Wanted;
 
 impl Ask {
     pub(super) fn of(item: &Item) -> Option<Self> {
@@ -36,8 +34,8 @@ impl Active {
         }
         let trailer = postcard::from_bytes::<(Ask, AskTrailer)>(&item.scheduled.message.body);
         let signatures = trailer.map_or_default(|(_, trailer)| trailer.signatures);
-        let server = &mut self.loaded.as_mut().expect("the caller has loaded it").server;
         let staged = self.leader.node.check_type(&self.key, ask.declared.as_deref()).and_then(|()| {
+            let server = self.server_for(&ask.message)?;
             let stage = || {
                 server.stage_call(
                     &genserver::Callers::default(),
@@ -101,12 +99,7 @@ impl Active {
         ask: &Ask,
         reply: Result<Bytes, Error>,
     ) -> Result<(), Broken> {
-        let mut record = TurnRecord { messages: vec![ask.answer(reply)], ..TurnRecord::default() };
-        self.items
-            .plan_turn(Wanted::new(), false, Some(item), &mut record.items)
-            .await?
-            .expect("it sets no reminder");
-        self.commit_record(record, None).await
+        self.end_without_turn(item, vec![ask.answer(reply)]).await
     }
 }
 

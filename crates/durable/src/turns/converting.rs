@@ -389,6 +389,9 @@ impl Active {
             (Some(Convert::Rows(from)), Some(stored)) => {
                 converter.step(stored, &from).await?.map(Some).map_err(Error::invalid)
             }
+            (Some(Convert::Patch(_)), None) if !kind.options().constructors.is_empty() => {
+                Err(Error::NotFound { key: key.to_string() })
+            }
             (Some(Convert::Patch(_)), None) => {
                 Err(Error::invalid(format_args!("`{key}` has no stored state")))
             }

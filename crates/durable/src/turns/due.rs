@@ -1,15 +1,19 @@
 //! The turn of a reminder or a stored message that is due.
 
-use netkernel::host::LogSpan;
+use netkernel::host::{self, LogSpan};
 use shards::Broken;
 
-use super::key::Active;
+use super::key::{Active, Loaded};
 use super::turn::Cause;
 use crate::books::items::{Failure, Item};
 use crate::error::Error;
-use crate::format::wire::Ask;
+use crate::format::encoding;
+use crate::format::rows::transactions::TurnRecord;
+use crate::format::rows::turns::state;
+use crate::format::wire::{Ask, Message};
 use crate::messages::calls;
 use crate::reminders::crashes::Verdict;
+use crate::reminders::items::Wanted;
 use crate::turns::naming;
 
 impl Active {
@@ -64,6 +68,10 @@ impl Active {
     }
 
     async fn run_item(&mut self, item: &Item, until_ms: u64) -> Result<(), Broken> {
+        if encoding::is_droppable(&item.scheduled.message) && !Box::pin(self.has_state()).await? {
+            host::reached("a message to a key without a state is dropped");
+            return Box::pin(self.end_without_turn(item, Vec::new())).await;
+        }
         let mut changed = None;
         if self.loaded.is_none() {
             if let Err(error) = self.load(item.scheduled.failures > 0).await? {
@@ -89,9 +97,31 @@ impl Active {
         }
     }
 
+    async fn has_state(&mut self) -> Result<bool, Broken> {
+        let row = state(self.key.as_str());
+        Ok(self.leader.read(|cached| cached.bytes(&row)).await?.is_some())
+    }
+
+    /// Takes a message out of the inbox, and sends these.
+    pub(super) async fn end_without_turn(
+        &mut self,
+        item: &Item,
+        messages: Vec<Message>,
+    ) -> Result<(), Broken> {
+        let mut record = TurnRecord { messages, ..TurnRecord::default() };
+        self.items
+            .plan_turn(Wanted::new(), false, Some(item), &mut record.items)
+            .await?
+            .expect("it sets no reminder");
+        self.commit_record(record, None).await
+    }
+
     pub(super) fn stage_item(&mut self, item: &Item) -> Result<(), Error> {
-        let server = &mut self.loaded.as_mut().expect("it is loaded").server;
+        let Loaded { kind, server, stored } = self.loaded.as_mut().expect("it is loaded");
         let message = naming::readable(&self.leader.node.system, &mut **server, &item.scheduled.message);
+        if let Ok(message) = &message {
+            kind.options().check_existence(&self.key, stored.row.is_some(), message)?;
+        }
         server.effects().due_ms = item.name.as_ref().map(|_| item.scheduled.due_ms);
         message
             .and_then(|message| Ok(server.stage_cast(&message)?))

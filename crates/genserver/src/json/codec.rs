@@ -22,7 +22,7 @@ pub(crate) struct Codec {
     /// Describes the type's JSON shape.
     pub(super) shape: fn() -> Option<String>,
     /// The same for a tool.
-    pub(super) structure: fn() -> Structure,
+    pub(crate) structure: fn() -> Structure,
     /// The offsets of the strings that it wants as integers.
     #[cfg(feature = "schema")]
     pub(crate) quoted_integers: fn(&str) -> Vec<usize>,

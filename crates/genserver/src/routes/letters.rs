@@ -1,7 +1,9 @@
 //! Messages from other nodes in a mailbox. They stay encoded until their server handles them.
 
 use std::any::{TypeId, type_name};
+use std::future::poll_fn;
 use std::marker::PhantomData;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,7 +16,8 @@ use values::signature::read::{self, Cause, Role, Unread};
 use values::signature::reply::Framing;
 
 use crate::chain::Chain;
-use crate::envelope::{Content, Core, Handled, Letter, Series, pack, seal};
+use crate::context::Cx;
+use crate::envelope::{Content, Core, Handled, Init, Letter, Series, pack, seal};
 use crate::exit::Exit;
 use crate::mailbox::Rejected;
 use crate::message::{Outcome, Request, Wire};
@@ -23,8 +26,8 @@ use crate::process::Process;
 use crate::remote::body::{self, Signed};
 use crate::remote::held::{Held, Parcel};
 use crate::reply::{Remote, ReplyTo, ReplyWriter};
-use crate::server::{HandleCall, HandleCast};
-use crate::trace::{self, SpanKind};
+use crate::server::{GenServer, HandleCall, HandleCast, HandleCreate};
+use crate::trace::{self, SpanKind, Traced};
 use crate::{json, scope, signature};
 
 /// How a reply is written.
@@ -57,22 +60,63 @@ where
     Old::Reply: From<New::Reply> + Serialize,
     New: Request,
 {
-    let (Delivery::Queued(form) | Delivery::Staged(form)) = delivery;
-    let is_stepped = matches!(delivery, Delivery::Staged(_));
-    let writer = match form {
-        ReplyForm::Plain => Replies::<Old, New>::WRITER,
-        ReplyForm::Signed => Replies::<Old, New>::SIGNED_WRITER,
-        ReplyForm::Json => Replies::<Old, New>::JSON_WRITER,
+    seal::<S, _>(EncodedCall::<Old, New>::new(process, body, chain, responder, delivery))
+}
+
+/// The turn of a constructor, and of the new server's `init`.
+pub(crate) type Creation<S> = Pin<Box<dyn Future<Output = (Created<S>, Outcome)> + Send>>;
+/// It takes the context only when its turn begins, so the owner can prepare that until then.
+pub(crate) type StagedCreation<S> = Box<dyn FnOnce(Cx<S>) -> Creation<S> + Send>;
+
+pub(crate) enum Created<S: GenServer> {
+    Server(Box<Core<S>>),
+    Nothing(Box<Cx<S>>),
+}
+
+pub(super) fn creation<S, M>(
+    process: &Process<S>,
+    body: Held,
+    chain: Option<Arc<Chain>>,
+    responder: Responder,
+    form: ReplyForm,
+) -> StagedCreation<S>
+where
+    S: HandleCreate<M>,
+    M: Request + Wire,
+    M::Reply: Serialize,
+{
+    let mut call = EncodedCall::<M, M>::new(process, body, chain, responder, Delivery::Staged(form));
+    let mut traced = Traced::now();
+    traced.begin(&process.pid, type_name::<M>(), SpanKind::Server);
+    let create = |mut cx: Cx<S>| async move {
+        // The caller of a cast has left, and its message takes effect regardless.
+        let _is_awaited = call.reply.begin();
+        let server = match call.read() {
+            Ok(message) => {
+                S::create(message, call.reply, &mut cx).await.ok_or_else(|| Outcome::fail(NO_STATE))
+            }
+            Err(error) => {
+                warn_of_call(cx.pid(), M::TAG, &error);
+                call.reply.refuse_unread(M::TAG, M::VERSION, &error);
+                Err(Outcome::Stop)
+            }
+        };
+        scope::begin(None, None);
+        match server {
+            Ok(server) => {
+                let (core, outcome) = Init.handle(Box::new(Core { server, cx })).await;
+                (Created::Server(core), outcome)
+            }
+            Err(outcome) => (Created::Nothing(Box::new(cx)), outcome),
+        }
     };
-    let timer = process.start_call::<Old>(&body, !is_stepped);
-    let remote = Remote { responder, writer, system: process.system.clone(), timer };
-    seal::<S, _>(EncodedCall::<Old, New> {
-        body,
-        reply: ReplyTo::there(remote, chain),
-        is_stepped,
-        message: PhantomData,
+    Box::new(move |cx| {
+        let mut turn = Box::pin(create(cx));
+        Box::pin(poll_fn(move |context| traced.run(|| turn.as_mut().poll(context))))
     })
 }
+
+const NO_STATE: &str = "the constructor has returned no state";
 
 /// How the replies of a `New`'s handler reach those who sent an `Old`.
 struct Replies<Old, New>(PhantomData<(Old, New)>);
@@ -159,6 +203,25 @@ where
     Old::Reply: From<New::Reply> + Serialize,
     New: Request,
 {
+    fn new<S: GenServer>(
+        process: &Process<S>,
+        body: Held,
+        chain: Option<Arc<Chain>>,
+        responder: Responder,
+        delivery: Delivery,
+    ) -> Self {
+        let (Delivery::Queued(form) | Delivery::Staged(form)) = delivery;
+        let is_stepped = matches!(delivery, Delivery::Staged(_));
+        let writer = match form {
+            ReplyForm::Plain => Replies::<Old, New>::WRITER,
+            ReplyForm::Signed => Replies::<Old, New>::SIGNED_WRITER,
+            ReplyForm::Json => Replies::<Old, New>::JSON_WRITER,
+        };
+        let timer = process.start_call::<Old>(&body, !is_stepped);
+        let remote = Remote { responder, writer, system: process.system.clone(), timer };
+        Self { body, reply: ReplyTo::there(remote, chain), is_stepped, message: PhantomData }
+    }
+
     /// The message, if its caller can read the reply.
     fn read(&mut self) -> Result<Old, Unread> {
         let (signatures, message) = self.body.parts();

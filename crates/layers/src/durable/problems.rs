@@ -264,7 +264,7 @@ const REFUSED: &str =
     "nothing was changed, and the other nodes serve: deploy a build with that line, or roll back";
 const UNCHECKED: &str = "wait; a build with new types needs a leader of every shard";
 const MISSING_KIND: &str = "spawn the same kinds on every node that opens the store";
-const FAILING: &str = "fix its handler and run `clusterluck durable retry <kind> <key>`, or drop it with `durable discard`; other keys are not affected";
+const FAILING: &str = "fix its handler or create its absent key, and run `clusterluck durable retry <kind> <key>`, or drop it with `durable discard`; other keys are not affected";
 const OVERDUE: &str = "look for a slow turn or a lock on this key, or a backlog of its kind; if there is none, restart this node: the next leader runs all that is due";
 const CLEAN_UP: &str = "it ends by itself, and writers wait meanwhile if they would outpace it; if it recurs without a large deletion, check the disk, or add nodes and split the shard";
 const STUCK: &str = "end it with `clusterluck durable end-turn <kind> <key>`, and give the kind a `turn_timeout`; other keys are not affected";

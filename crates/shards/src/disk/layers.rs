@@ -137,6 +137,32 @@ impl Lookup {
         value.map(|value| self.health.decode(&value)).transpose()
     }
 
+    /// Reads the encoded values of the first rows in one step, away from the runtime's workers. It stops when they have `bytes_max`.
+    ///
+    /// # Errors
+    ///
+    /// The node's files have failed.
+    pub async fn all(lookups: Vec<Self>, bytes_max: usize) -> Result<Vec<Option<Bytes>>, Broken> {
+        let on_disk = lookups.iter().find(|lookup| matches!(lookup.place, Place::Disk(..)));
+        let health = on_disk.map(|lookup| lookup.health.clone());
+        let read = move || {
+            let (mut values, mut bytes) = (Vec::with_capacity(lookups.len()), 0);
+            for lookup in lookups {
+                if bytes >= bytes_max {
+                    break;
+                }
+                let value = lookup.finish()?;
+                bytes += value.as_ref().map_or(0, Bytes::len);
+                values.push(value);
+            }
+            Ok(values)
+        };
+        match health {
+            Some(health) => health.read(read).await,
+            None => read(),
+        }
+    }
+
     /// Reads the encoded value on this thread.
     pub(crate) fn finish(self) -> Result<Option<Bytes>, Broken> {
         assert_unlocked();

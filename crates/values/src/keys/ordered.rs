@@ -64,6 +64,41 @@ pub(crate) fn escaped(contents: &[u8]) -> impl Iterator<Item = u8> {
     contents.iter().flat_map(|byte| [*byte].into_iter().chain((*byte == END).then_some(ABOVE)))
 }
 
+/// How the element of each text that begins with these bytes begins.
+pub fn text_start(text: &[u8]) -> Vec<u8> {
+    [TEXT].into_iter().chain(escaped(text)).collect()
+}
+
+/// The key that is this text, followed by `rest`.
+pub fn text_key(text: &[u8], rest: &[u8]) -> Bytes {
+    [&text_start(text)[..], &[END, END], rest].concat().into()
+}
+
+/// The lowest arguments of [`text_key`] whose result is not below a bound. `None` if all are below it.
+pub fn text_key_from(bound: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let mut text = Vec::new();
+    let mut bytes = match bound {
+        [TEXT, bytes @ ..] => bytes,
+        [] | [0..TEXT, ..] => &[],
+        _ => return None,
+    };
+    loop {
+        match bytes {
+            [] | [END] => return Some((text, &[])),
+            [END, END, rest @ ..] => return Some((text, rest)),
+            [END, ABOVE, rest @ ..] => {
+                text.push(END);
+                bytes = rest;
+            }
+            [END, ..] => return Some(([&text[..], &[END]].concat(), &[])),
+            [byte, rest @ ..] => {
+                text.push(*byte);
+                bytes = rest;
+            }
+        }
+    }
+}
+
 /// It is `true` for each key with a float that is zero, and for few others. It does not see into a `Descending`.
 pub(crate) fn may_have_zero(key: &[u8]) -> bool {
     key.windows(3).any(|bytes| matches!(bytes, [F32 | F64, 0x80, 0] | [F32 | F64, 0x7F, 0xFF]))
@@ -297,6 +332,19 @@ mod tests {
         fn floats_sort_as_numbers(one: f64, other: f64, short: f32) {
             prop_assert_eq!(encode(&one).cmp(&encode(&other)), one.total_cmp(&other));
             prop_assert_eq!(decode::<(f64, f32)>(&encode(&(one, short)).unwrap()).unwrap().0, (one, short));
+        }
+
+        #[test]
+        fn any_bound_divides_texts_as_it_divides_their_keys(
+            text in "[\0a\u{1}]{0,3}",
+            rest in prop::collection::vec(0..3_u8, 0..2),
+            first in prop::sample::select(&[TEXT - 1, TEXT, TEXT, TEXT, ABOVE][..]),
+            others in prop::collection::vec(prop::sample::select(&[END, 1, b'a', ABOVE][..]), 0..6),
+        ) {
+            let (key, bound) = (text_key(text.as_bytes(), &rest), joined(&[first], &others));
+            prop_assert_eq!(&key, &joined(&encode(&text).unwrap(), &rest));
+            let is_within = text_key_from(&bound).is_some_and(|lowest| (text.into_bytes(), &rest[..]) >= lowest);
+            prop_assert_eq!(is_within, key >= bound);
         }
 
         #[test]

@@ -137,6 +137,35 @@ wrappers! {
     Descending by descending, "a value that can be a key";
 }
 
+#[cfg(feature = "schema")]
+mod schemas {
+    use std::borrow::Cow;
+
+    use schemars::{JsonSchema, Schema, SchemaGenerator};
+
+    use super::{AsStored, ByNumber, ByTime, Descending};
+
+    macro_rules! as_contents {
+        ($($wrapper:ident),*) => {$(
+            impl<T: JsonSchema> JsonSchema for $wrapper<T> {
+                fn inline_schema() -> bool {
+                    true
+                }
+
+                fn schema_name() -> Cow<'static, str> {
+                    T::schema_name()
+                }
+
+                fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+                    generator.subschema_for::<T>()
+                }
+            }
+        )*};
+    }
+
+    as_contents!(AsStored, ByNumber, ByTime, Descending);
+}
+
 /// `None` if a `T` would round it.
 fn exact_number<T: DeserializeOwned>(text: &str) -> Option<T> {
     let numbers = [

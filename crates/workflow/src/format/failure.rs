@@ -12,6 +12,7 @@ use crate::format::ending;
 use crate::format::summary::Status;
 
 /// Why a step or a run has failed. `?` converts any error or text into one, and a step that returns that is retried.
+/// The store's `NotFound` and `AlreadyExists` are answers, so they are [permanent](Self::permanent).
 ///
 /// ```
 /// use std::time::Duration;
@@ -60,6 +61,7 @@ enum Cause {
     Error,
     Cancelled,
     Terminated,
+    NotFound,
 }
 
 /// When a step that has returned a failure runs again.
@@ -111,6 +113,12 @@ impl Failure {
         self.cause == Cause::Cancelled
     }
 
+    /// Whether a call has found its durable key [absent](durable::Error::NotFound).
+    #[must_use]
+    pub fn is_not_found(&self) -> bool {
+        self.cause == Cause::NotFound
+    }
+
     /// Whether the time of a [`timeout`](crate::Workflow::timeout) in this function has passed.
     #[must_use]
     pub fn is_timeout(&self) -> bool {
@@ -138,7 +146,7 @@ impl Failure {
     #[must_use]
     pub fn status(&self) -> Status {
         match self.cause {
-            Cause::Error => Status::Failed,
+            Cause::Error | Cause::NotFound => Status::Failed,
             Cause::Cancelled => Status::Cancelled,
             Cause::Terminated => Status::Terminated,
         }
@@ -213,7 +221,12 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error = error.into();
         let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-        Self::new(causes.take(CAUSES_MAX).fold(error.to_string(), |text, cause| format!("{text}: {cause}")))
+        let text = causes.take(CAUSES_MAX).fold(error.to_string(), |text, cause| format!("{text}: {cause}"));
+        match error.downcast_ref() {
+            Some(durable::Error::NotFound { .. }) => Self { cause: Cause::NotFound, ..Self::permanent(text) },
+            Some(durable::Error::AlreadyExists { .. }) => Self::permanent(text),
+            _ => Self::new(text),
+        }
     }
 }
 

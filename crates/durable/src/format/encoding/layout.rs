@@ -27,7 +27,10 @@ impl Layout {
 
     /// Reverses [`attach`](Self::attach). `None` if the value has no layout.
     pub(crate) fn detach(stored: &Tagged) -> Result<Option<(Self, Tagged)>, String> {
-        let Some(tag) = stored.tag.strip_suffix(WITH_LAYOUT) else { return Ok(None) };
+        if !super::has_layout(stored) {
+            return Ok(None);
+        }
+        let tag = super::tag_of(stored);
         let (layout, body) =
             postcard::take_from_bytes(&stored.body).map_err(|_| "its layout is malformed")?;
         let plain =

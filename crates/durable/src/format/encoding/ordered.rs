@@ -6,7 +6,9 @@ use bytes::Bytes;
 use serde::Serialize;
 use shards::rows::Span;
 use values::keys::ordered::{ABOVE, elements};
-pub(crate) use values::keys::ordered::{END, decode, encode, joined, number, rest};
+pub(crate) use values::keys::ordered::{
+    END, decode, encode, joined, number, rest, split, text_key, text_key_from, text_start,
+};
 
 /// All keys.
 pub(crate) fn all() -> Span {
@@ -38,6 +40,12 @@ pub(crate) fn prefix<P: Serialize + ?Sized>(prefix: &P) -> Result<Span, String> 
 /// Like [`prefix`], for elements that are encoded.
 pub(crate) fn with_elements(bytes: &[u8]) -> Span {
     Span::new(joined(bytes, &[]), joined(bytes, &[ABOVE]))
+}
+
+/// All keys with these first bytes, which may end within an element.
+pub(crate) fn starting_with(start: &[u8]) -> Span {
+    let Some(last) = start.iter().rposition(|byte| *byte < u8::MAX) else { return all() };
+    Span::new(Bytes::copy_from_slice(start), joined(&start[..last], &[start[last] + 1]))
 }
 
 /// The rows that have `prefix` before the keys of a span.

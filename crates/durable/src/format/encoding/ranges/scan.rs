@@ -12,7 +12,7 @@ use values::keys::place::{Place, Places};
 use values::keys::{Class, KeyModel};
 
 use super::selection::{Position, Selection, Wanted, narrow};
-use crate::format::encoding::ordered;
+use crate::format::encoding::ordered::{self, starting_with};
 
 pub(crate) struct Scan {
     selection: Selection,
@@ -69,6 +69,12 @@ impl Scan {
         Ok(scan)
     }
 
+    /// The spans that have exactly the selected rows, before any is read. `None` if only their values tell which are selected.
+    pub(crate) fn exact_spans(&self) -> Option<Vec<Span>> {
+        let is_exact = self.is_as_stored || self.bounds.iter().all(Vec::is_empty);
+        is_exact.then(|| self.pieces.iter().map(|piece| piece.keys.clone()).collect())
+    }
+
     pub(crate) fn step(&mut self) -> Step {
         if let Some(row) = self.ready.pop_front() {
             return Step::Row(row);
@@ -98,6 +104,7 @@ impl Scan {
             spans.reverse();
         }
         for keys in spans {
+            let keys = self.with_text(keys)?;
             self.push(self.piece(keys));
         }
         Ok(())
@@ -120,7 +127,9 @@ impl Scan {
             starts.extend(self.shared_start(&range)?);
         }
         for keys in self.spans(starts)? {
-            self.push(Piece { shared: keys.from.clone(), ..self.piece(keys) });
+            let shared = keys.from.clone();
+            let keys = self.with_text(keys)?;
+            self.push(Piece { shared, ..self.piece(keys) });
         }
         Ok(())
     }
@@ -161,6 +170,20 @@ impl Scan {
             spans = common;
         }
         Ok(spans)
+    }
+
+    /// The part of one of those spans that has the selected text after its spelling of the prefix.
+    fn with_text(&self, mut keys: Span) -> Result<Span, String> {
+        let Some(text) = &self.selection.text else { return Ok(keys) };
+        let spellings = match self.selection.longest_prefix() {
+            [] => vec![Bytes::from_static(&[ordered::END])],
+            prefix => self.places.model.spellings(&ordered::joined(prefix, &[ordered::END]))?,
+        };
+        let mut spellings = spellings.iter().map(|key| &key[..key.len() - 1]);
+        let prefix =
+            spellings.find(|prefix| keys.from.starts_with(prefix)).expect("each span has one spelling");
+        narrow(&mut keys, &starting_with(&ordered::joined(prefix, text)));
+        Ok(keys)
     }
 
     fn piece(&self, keys: Span) -> Piece {
@@ -255,10 +278,4 @@ fn skip_to(span: &mut Span, next: Bytes) {
     let before = span.clone();
     span.advance(Some(next));
     narrow(span, &before);
-}
-
-/// All keys with these first bytes, which may end within an element.
-fn starting_with(start: &[u8]) -> Span {
-    let Some(last) = start.iter().rposition(|byte| *byte < u8::MAX) else { return ordered::all() };
-    Span::new(Bytes::copy_from_slice(start), ordered::joined(&start[..last], &[start[last] + 1]))
 }

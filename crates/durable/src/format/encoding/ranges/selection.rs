@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use shards::rows::Span;
+use values::stored::Tree;
 
 use crate::format::encoding::ordered;
 use crate::format::rows::after;
@@ -13,6 +14,8 @@ pub(crate) struct Selection {
     pub(crate) ranges: Vec<Span>,
     /// From [`ordered::prefix`].
     pub(crate) prefixes: Vec<Span>,
+    /// How the element after the longest prefix begins. From [`ordered::text_start`].
+    pub(crate) text: Option<Vec<u8>>,
     pub(crate) is_reverse: bool,
     /// Keys compare as their bytes do.
     pub(crate) is_as_stored: bool,
@@ -58,7 +61,26 @@ impl Selection {
         for span in &self.prefixes {
             narrow(&mut keys, span);
         }
+        if let Some(text) = &self.text {
+            narrow(&mut keys, &ordered::starting_with(&ordered::joined(self.longest_prefix(), text)));
+        }
         keys
+    }
+
+    pub(super) fn longest_prefix(&self) -> &[u8] {
+        self.prefixes
+            .iter()
+            .map(|prefix| &prefix.from[..])
+            .max_by_key(|prefix| prefix.len())
+            .unwrap_or_default()
+    }
+
+    /// Whether a key like this one has a text where the selection looks for one. A `None`, or the end of a short list, may stand for any type.
+    pub(crate) fn text_fits(&self, example: &[u8]) -> bool {
+        let elements = |key: &[u8]| ordered::split(key).map_or_default(|(elements, _)| elements);
+        let position = elements(&ordered::joined(self.longest_prefix(), &[ordered::END])).len();
+        self.text.is_none()
+            || matches!(elements(example).get(position), None | Some(Tree::Text(_) | Tree::Null))
     }
 
     /// Like [`as_stored`](Self::as_stored), without its prefixes.
