@@ -49,7 +49,7 @@ pub struct Target<'a> {
     ///
     /// For [`Action::List`] it is the first `prefix`, such as a tenant. **It is empty if the request lists the whole index.**
     pub key: &'a str,
-    /// The method, log, signal or index. It is empty for the other actions.
+    /// The method, collection, signal or index. It is empty for a scan of states, and for the other actions.
     pub name: &'a str,
 }
 
@@ -63,7 +63,7 @@ pub enum Action {
     Follow,
     /// Start a run.
     Start,
-    /// Read the status, view, result or progress of a run.
+    /// Read the status, view, result or progress of a run, or the rows of a server's map.
     Read,
     /// Send a signal to a run.
     Signal,
@@ -73,7 +73,8 @@ pub enum Action {
     Work,
     /// Read `openapi.json`.
     Describe,
-    /// Read a page of an index. The first element of each listed value equals [`Target::key`], unless that is empty.
+    /// Read a page of an index or a scan, or count its rows. Unless [`Target::key`] is empty, it is the first element of each listed
+    /// value. In a scan, each listed key begins with it and a slash.
     List,
 }
 
@@ -181,6 +182,11 @@ impl Api {
         same_path.push(endpoint);
     }
 
+    /// Whether its method and path are taken.
+    pub(crate) fn has(&self, endpoint: &Endpoint) -> bool {
+        self.endpoints.get(&endpoint.path).into_iter().flatten().any(|other| other.method == endpoint.method)
+    }
+
     pub(crate) fn reject(&mut self, reason: String) {
         self.mistake.get_or_insert(ListError { reason });
     }
@@ -189,7 +195,7 @@ impl Api {
 impl Authorized {
     /// The routes below `/servers`, `/workflows` and `/tasks`, and `/openapi.json`. Nest or merge them into your own.
     ///
-    /// It has `/indexes`, `/views` and `/ready` only if they are listed.
+    /// It has `/indexes`, `/scans`, `/views` and `/ready` only if they are listed.
     ///
     /// # Errors
     ///

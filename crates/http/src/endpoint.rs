@@ -77,8 +77,9 @@ impl Endpoint {
 
     /// As [`Target::name`](crate::Target::name).
     pub(crate) fn name(&self) -> &str {
-        let has_name = matches!(self.action, Action::Call | Action::Follow | Action::Signal | Action::List);
-        self.path.0.last().filter(|_| has_name).map_or("", String::as_str)
+        let has_name =
+            self.path.section() == "servers" || matches!(self.action, Action::Signal | Action::List);
+        self.path.0.iter().skip(KEY_AT).next_back().filter(|_| has_name).map_or("", String::as_str)
     }
 }
 

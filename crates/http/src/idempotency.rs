@@ -1,5 +1,6 @@
 //! The header `Idempotency-Key`, which is bare or a string of RFC 8941.
 
+use axum::http::Method;
 use durable::Caller;
 use durable::seams::absence::AbsenceAddr;
 
@@ -15,7 +16,7 @@ pub(crate) async fn key_of(
     store: &Caller,
 ) -> Result<Option<String>, Problem> {
     let kind_prefix = match endpoint.action {
-        Action::Call => "",
+        Action::Call if endpoint.method == Method::POST => "",
         #[cfg(feature = "workflow")]
         Action::Start | Action::Signal | Action::Cancel => workflow::KIND_PREFIX,
         _ => return Ok(None),

@@ -31,8 +31,9 @@
 //!
 //! # Module map
 //!
-//! - [`Api`] lists endpoints: those of `servers` and `lists`, and with the feature `workflow` those of `runs` and `tasks`. `openapi` describes them.
-//! - `dispatch` takes a request to its endpoint, `request` reads it, and `problem` and `events` write the answers.
+//! - [`Api`] lists endpoints: those of `servers`, `reads` and `lists`, and with the feature `workflow` those of `runs` and `tasks`. `openapi` describes them.
+//! - `dispatch` takes a request to its endpoint, `request` reads it, and `problem` and `events` write the answers. [`Error`] gives a
+//!   program's own routes the same problems.
 //! - `int64` converts 64-bit integers to and from strings.
 //! - [`Serving`] accepts connections and drains them. `connection` bounds each one's time.
 //! - [`design`] has the reasons.
@@ -44,6 +45,7 @@ mod connection;
 mod connections;
 mod dispatch;
 mod endpoint;
+mod error;
 mod events;
 mod idempotency;
 mod int64;
@@ -51,6 +53,7 @@ mod lists;
 mod openapi;
 mod problem;
 mod query;
+mod reads;
 mod request;
 #[cfg(feature = "workflow")]
 mod runs;
@@ -63,6 +66,8 @@ mod tasks;
 pub use access::{Access, Scheme};
 pub use api::{Action, Api, Authorized, ListError, Target};
 pub use axum;
+pub use error::Error;
+pub use lists::Collection;
 pub use schemars;
 pub use schemas::{AnyJson, Described};
 pub use serving::{Serving, Unfinished};

@@ -222,6 +222,17 @@ impl Operation<'_> {
             .push(json!({"in": place, "name": name, "required": place == "path", "schema": schema}));
     }
 
+    /// A parameter of the query that is an argument of a method. Unless it is plain, its value is JSON.
+    pub(crate) fn argument(&mut self, name: &str, schema: &Value, is_required: bool, is_plain: bool) {
+        let mut parameter = json!({"in": "query", "name": name, "required": is_required});
+        if is_plain {
+            parameter["schema"] = schema.clone();
+        } else {
+            parameter["content"] = json!({"application/json": {"schema": schema}});
+        }
+        self.parameters.push(parameter);
+    }
+
     pub(crate) fn takes_idempotency_key(&mut self) {
         self.parameter("header", "Idempotency-Key", &key_schema());
     }
@@ -233,6 +244,11 @@ impl Operation<'_> {
 
     pub(crate) fn returns(&mut self, description: &str, schema: &Value) {
         self.response("200", description, "application/json", schema);
+    }
+
+    /// The schema that [`returns`](Self::returns) has set.
+    pub(crate) fn returned(&mut self) -> &mut Value {
+        &mut self.json["responses"]["200"]["content"]["application/json"]["schema"]
     }
 
     pub(crate) fn returns_nothing(&mut self, status: &str, description: &str) {

@@ -38,8 +38,11 @@ pub(crate) enum Cause {
     Forbidden,
     NoRoute,
     NoRun,
+    NotFound,
     WrongMethod,
     TooSlow,
+    AlreadyExists,
+    Conflict,
     IdempotencyKeyReused,
     InputDiffers,
     RunEnded,
@@ -70,10 +73,12 @@ impl Cause {
             Self::InvalidRequest | Self::MalformedJson | Self::InvalidValue => StatusCode::BAD_REQUEST,
             Self::Unauthenticated => StatusCode::UNAUTHORIZED,
             Self::Forbidden => StatusCode::FORBIDDEN,
-            Self::NoRoute | Self::NoRun => StatusCode::NOT_FOUND,
+            Self::NoRoute | Self::NoRun | Self::NotFound => StatusCode::NOT_FOUND,
             Self::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
             Self::TooSlow => StatusCode::REQUEST_TIMEOUT,
-            Self::IdempotencyKeyReused
+            Self::AlreadyExists
+            | Self::Conflict
+            | Self::IdempotencyKeyReused
             | Self::InputDiffers
             | Self::RunEnded
             | Self::RunExpired
@@ -107,6 +112,11 @@ impl Problem {
             Cause::NoRoute,
             "this path is not listed; if a key has a slash, write `-` in its place and add `?key=<key>`, because a proxy may decode `%2F`",
         )
+    }
+
+    /// In a route of the program's own, the key may be one that the client must not learn.
+    pub(crate) fn not_found() -> Self {
+        Self::new(Cause::NotFound, "the key does not exist")
     }
 
     /// The reason is about the client's own JSON.
@@ -179,6 +189,9 @@ impl From<durable::Error> for Problem {
             Error::IndexIncomplete { .. } => Self::new(Cause::Unavailable, "the index is being built"),
             Error::TooLarge { .. } => Self::new(Cause::TooLarge, error.to_string()),
             Error::IdempotencyKeyReused => Self::new(Cause::IdempotencyKeyReused, error.to_string()),
+            Error::NotFound { .. } => Self::not_found(),
+            Error::AlreadyExists { .. } => Self::new(Cause::AlreadyExists, "the key already exists"),
+            Error::Conflict { .. } => Self::new(Cause::Conflict, "the register has another version"),
             Error::Invalid { .. } | Error::UnknownKind { .. } => Self::rejected_by_leader(&error),
             _ => Self::internal(executed).logging(&error),
         };

@@ -205,7 +205,7 @@ fn check_is_json(headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 /// The store reads trailing space as options, so none is left.
-fn well_formed(bytes: &[u8]) -> Result<&str, Problem> {
+pub(crate) fn well_formed(bytes: &[u8]) -> Result<&str, Problem> {
     let text =
         str::from_utf8(bytes).map_err(|_| Problem::new(Cause::MalformedJson, "the body is not UTF-8"))?;
     let text = text.trim_start_matches('\u{feff}');

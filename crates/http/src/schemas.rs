@@ -1,7 +1,7 @@
 //! The JSON schemas of the types that a constant names.
 
-use durable::Log;
-use durable::names::{Field, Index};
+use durable::names::{Field, Index, MapKey};
+use durable::{Log, Map};
 use genserver::schema::{SchemaOf, any};
 use schemars::{JsonSchema, SchemaGenerator};
 #[cfg(feature = "workflow")]
@@ -39,7 +39,7 @@ macro_rules! described {
     };
 }
 
-described!(Field<Log<T>>, <T>, T, T);
+described!(Field<Log<T>>, <T>, u64, T);
 #[cfg(feature = "workflow")]
 described!(Flow<I, O>, <I, O>, I, O);
 #[cfg(feature = "workflow")]
@@ -48,6 +48,13 @@ described!(Task<I, O>, <I, O>, I, O);
 described!(Signal<T>, <T>, T, T);
 #[cfg(feature = "workflow")]
 described!(View<T>, <T>, T, T);
+
+#[diagnostic::do_not_recommend]
+impl<K: MapKey + JsonSchema, V: JsonSchema> Described<Self> for Field<Map<K, V>> {
+    fn with_schemas(self) -> (Self, SchemaOf, SchemaOf) {
+        (self, schema::<K>(), schema::<V>())
+    }
+}
 
 #[diagnostic::do_not_recommend]
 impl<S, K: JsonSchema> Described<Self> for Index<S, K> {

@@ -18,6 +18,7 @@ use crate::endpoint::{Answer, Endpoint};
 use crate::events::{self, Item, Source, Start};
 use crate::openapi::Operation;
 use crate::problem::{self, Executed, Problem};
+use crate::reads;
 use crate::request::Request;
 use crate::schemas::{Described, schema};
 
@@ -26,6 +27,8 @@ impl Api {
     ///
     /// `pub(crate)` is not enough. Casts are omitted, because most are reminders. A call that [`routes`](GenServer::routes) lists by hand counts as `pub`.
     /// If no call is left, [`router`](crate::Authorized::router) fails.
+    ///
+    /// A call that takes `&self` and no `&mut Cx` also answers `GET`, with its arguments as parameters. That turn commits nothing.
     ///
     /// An argument or a reply is described by its `JsonSchema`, or as any JSON if it has none.
     pub fn server<S: GenServer + Wire>(mut self, server: Server<S>) -> Self {
@@ -57,7 +60,7 @@ impl Api {
         mut self,
         log: impl Described<Field<Log<T>>>,
     ) -> Self {
-        let (log, entry, _) = log.with_schemas();
+        let (log, _, entry) = log.with_schemas();
         let describe = move |operation: &mut Operation<'_>| {
             operation.named(
                 &format!("follow_{}", log.name()),
@@ -103,6 +106,12 @@ impl Api {
     fn add_method<S: GenServer + Wire>(&mut self, server: Server<S>, method: Method) {
         let servers = self.store.get(server);
         let shared = Arc::new(method.clone());
+        // A collection of the same name keeps its route, whichever is listed first.
+        if let Some(endpoint) = reads::endpoint(server.name(), servers.clone(), &method)
+            && !self.has(&endpoint)
+        {
+            self.add(endpoint);
+        }
         self.add(Endpoint::new(
             Action::Call,
             &["servers", server.name(), method.tag],
@@ -113,14 +122,16 @@ impl Api {
 }
 
 async fn call<S>(servers: Durable<S>, method: Arc<Method>, request: Request) -> Answer {
-    let text = read_arguments(&method, &request)?;
-    let message = JsonRequest { tag: method.tag.to_owned(), version: Some(method.version), text };
-    let server = servers.key(&request.key);
+    let (message, server) = (read_message(&method, &request)?, servers.key(&request.key));
     if !method.is_call {
         configured(server.cast_json(JsonCast(message)), &request).await?;
         return Ok(StatusCode::ACCEPTED.into_response());
     }
-    match configured(server.call_json(message), &request).await? {
+    answer(&method, configured(server.call_json(message), &request).await?)
+}
+
+pub(crate) fn answer(method: &Method, reply: Result<String, JsonFailure>) -> Answer {
+    match reply {
         Ok(reply) if method.returns_result => unwrapped(&reply),
         Ok(reply) => Ok(problem::json(reply)),
         Err(failure @ JsonFailure::Refused { .. }) => Err(Problem::rejected_by_leader(&failure)),
@@ -128,12 +139,12 @@ async fn call<S>(servers: Durable<S>, method: Arc<Method>, request: Request) -> 
     }
 }
 
-fn read_arguments(method: &Method, request: &Request) -> Result<String, Problem> {
+pub(crate) fn read_message(method: &Method, request: &Request) -> Result<JsonRequest, Problem> {
     request.read(method.quoted_integers, &|body| {
         let text = [body, JsonRequest::STRICT].concat();
         // Outside the scope of a system no address can be read, so an argument cannot point at another tenant's key.
         (method.read)(&text).map_err(Problem::invalid_value)?;
-        Ok(text)
+        Ok(JsonRequest { tag: method.tag.to_owned(), version: Some(method.version), text })
     })
 }
 
@@ -156,22 +167,27 @@ fn unwrapped(reply: &str) -> Answer {
 }
 
 fn describe(method: &Method, operation: &mut Operation<'_>) {
-    let description = method.description.as_ref();
-    let docs = description.into_iter().flat_map(|description| description.docs);
-    operation.named(
-        method.tag,
-        &Vec::from_iter(docs.map(|line| line.strip_prefix(' ').unwrap_or(line))).join("\n"),
-    );
+    operation.named(method.tag, &docs(method));
     operation.takes_idempotency_key();
     let arguments = arguments(method, operation);
     operation.body(&arguments);
     if !method.is_call {
         return operation.returns_nothing("202", "The message is stored, and takes effect once.");
     }
+    describe_reply(method, "The turn is committed.", operation);
+}
+
+pub(crate) fn docs(method: &Method) -> String {
+    let lines = method.description.iter().flat_map(|description| description.docs);
+    Vec::from_iter(lines.map(|line| line.strip_prefix(' ').unwrap_or(line))).join("\n")
+}
+
+pub(crate) fn describe_reply(method: &Method, meaning: &str, operation: &mut Operation<'_>) {
+    let description = method.description.as_ref();
     // The macro does not see a `Result` in a `Box`.
     let reply = description.filter(|description| description.error.is_some() == method.returns_result);
     let value = operation.output(reply.map_or(any, |reply| reply.value));
-    operation.returns("The turn is committed.", &value);
+    operation.returns(meaning, &value);
     if method.returns_result {
         let error = operation.output(reply.and_then(|reply| reply.error).unwrap_or(any));
         let with_error = json!({"type": "object", "properties": {"error": error}, "required": ["error"]});

@@ -8,7 +8,8 @@ use serde_json::json;
 use workflow::names::ViewIndex;
 use workflow::{Error, Status};
 
-use super::{Page, Paging, VIEWS, describe, in_time};
+use super::VIEWS;
+use super::paging::{Page, Paging, describe, in_time};
 use crate::api::{Action, Api};
 use crate::endpoint::{Answer, Endpoint};
 use crate::openapi::Operation;
@@ -19,7 +20,7 @@ use crate::schemas::Described;
 impl Api {
     /// Lists `GET /views/{kind}/{index}`, which returns a page of runs with their statuses and views.
     ///
-    /// It has the parameters of an [`index`](Self::index), and is authorized in the same way.
+    /// It has the `prefix` and the pages of an [`index`](Self::index), and is authorized in the same way.
     pub fn view_index<V, K>(mut self, index: impl Described<ViewIndex<V, K>>) -> Self
     where
         V: Serialize + DeserializeOwned + Send + 'static,
@@ -33,7 +34,8 @@ impl Api {
                 "started_ms": {"type": "integer"},
                 "view": operation.output(view),
             });
-            describe(index.name(), &run, operation);
+            let meaning = "Each `prefix` fixes a further element of the indexed value.";
+            describe((&format!("list_{}", index.name()), meaning), &run, true, operation);
         };
         let store = self.store.clone();
         let serve = move |request| runs(store.clone(), index, request);
@@ -63,5 +65,5 @@ async fn runs<V: Serialize + DeserializeOwned, K: SortKey>(
     // Each run is read after the index, and may belong to another tenant by then.
     let authorized = paging.prefix::<K>(1)?;
     items.retain(|run| index.values_of(run).iter().any(|value| authorized.matches(value)));
-    Ok(problem::json(to_json(&Page { items, next })?))
+    Ok(problem::json(to_json(&Page { items, next, total: None })?))
 }

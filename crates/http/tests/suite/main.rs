@@ -8,6 +8,7 @@ mod javascript;
 mod lists;
 #[cfg(target_os = "linux")]
 mod open_files;
+mod records;
 mod runs;
 mod service;
 #[expect(dead_code, reason = "other suites use the rest")]
