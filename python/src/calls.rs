@@ -17,8 +17,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::errors::{
-    Backlog, CallFailed, CallTimeout, Conflict, Cycle, Gap, IndexIncomplete, InputDiffers, NoSuchRun,
-    NotMigrated, RunEnded, RunExpired, RunFailed,
+    AlreadyExists, Backlog, CallFailed, CallTimeout, Conflict, Cycle, Gap, IndexIncomplete, InputDiffers,
+    NoSuchRun, NotFound, NotMigrated, RunEnded, RunExpired, RunFailed,
 };
 
 /// The client or node that sends the messages.
@@ -64,6 +64,8 @@ enum Class {
     /// With the register's current version.
     Conflict(u64),
     Cycle,
+    NotFound,
+    AlreadyExists,
     /// With the number of the next entry.
     Gap(u64),
     IndexIncomplete,
@@ -221,6 +223,8 @@ impl From<durable::Error> for Failure {
         let class = match &error {
             durable::Error::Conflict { current } => Class::Conflict(current.0),
             durable::Error::Cycle { .. } => Class::Cycle,
+            durable::Error::NotFound { .. } => Class::NotFound,
+            durable::Error::AlreadyExists { .. } => Class::AlreadyExists,
             durable::Error::Gap { first } => Class::Gap(*first),
             durable::Error::IndexIncomplete { .. } => Class::IndexIncomplete,
             durable::Error::NotMigrated { keys, .. } => Class::NotMigrated(*keys),
@@ -261,6 +265,8 @@ impl From<Failure> for PyErr {
             Class::Failed => CallFailed::new_err((reason, executed)),
             Class::Timeout => CallTimeout::new_err((reason, executed)),
             Class::Cycle => Cycle::new_err((reason, executed)),
+            Class::NotFound => NotFound::new_err((reason, executed)),
+            Class::AlreadyExists => AlreadyExists::new_err((reason, executed)),
             Class::Gap(first) => Gap::new_err((reason, executed, first)),
             Class::IndexIncomplete => IndexIncomplete::new_err((reason, executed)),
             Class::NotMigrated(keys) => NotMigrated::new_err((reason, executed, keys)),

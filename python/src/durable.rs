@@ -50,6 +50,8 @@ pub(crate) struct Settings {
     /// The name of each index and its fields.
     indexes: Vec<(String, Vec<(String, Form)>)>,
     class: Class,
+    /// The names of the methods that create a key.
+    constructors: Vec<String>,
 }
 
 /// The version of a class, the versions that it can upgrade, and its structure in JSON.
@@ -63,7 +65,8 @@ pub(crate) fn kind(
 ) -> PyResult<Kind<Hosted>> {
     let turn_timeout = seconds(settings.turn_timeout)?;
     let home = Home { queue: Arc::clone(queue), caller, kind: name.into(), turn_timeout };
-    let mut kind = Kind::new(|_key: &str| Hosted::default()).resource(home.clone());
+    let mut kind =
+        Kind::new(|_key: &str| Hosted::default()).resource(home.clone()).created_by(settings.constructors);
     // `Queue::ask` enforces the limit, because the store would also count the wait for a thread.
     kind = kind.turn_timeout(turn_timeout.saturating_add(BEGINS_WITHIN));
     if let Some(idle) = settings.delete_after {
@@ -174,6 +177,7 @@ enum Effect {
     Cancel(String),
     /// To a kind and a key.
     Send(String, String, Message),
+    SendIfExists(String, String, Message),
     /// Sets a key of the registers of a name, or removes it. The value is followed by its classes.
     Register(String, String, Option<String>, Option<String>),
     Publish(String, Message),
@@ -248,6 +252,9 @@ impl Effect {
             Self::Cancel(name) => cx.cancel_reminder(&name),
             Self::Send(kind, key, message) => {
                 cx.send(&caller.kind::<Hosted>(&kind).key(key), request(message))
+            }
+            Self::SendIfExists(kind, key, message) => {
+                cx.send_if_exists(&caller.kind::<Hosted>(&kind).key(key), request(message))
             }
             Self::Register(name, key, value, classes) => {
                 let value = value.as_deref().map(str::parse::<Json>).transpose()?;

@@ -35,6 +35,7 @@ mod durable;
 mod environment;
 mod host;
 mod keyed;
+mod lists;
 mod logs;
 mod operating;
 mod ordering;
@@ -58,6 +59,8 @@ mod errors {
     pyo3::import_exception!(clusterluck._errors, CallTimeout);
     pyo3::import_exception!(clusterluck._errors, Conflict);
     pyo3::import_exception!(clusterluck._errors, Cycle);
+    pyo3::import_exception!(clusterluck._errors, NotFound);
+    pyo3::import_exception!(clusterluck._errors, AlreadyExists);
     pyo3::import_exception!(clusterluck._errors, DeployRefused);
     pyo3::import_exception!(clusterluck._errors, Error);
     pyo3::import_exception!(clusterluck._errors, Gap);
@@ -80,6 +83,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
         py.get_type::<errors::CallTimeout>(),
         py.get_type::<errors::Conflict>(),
         py.get_type::<errors::Cycle>(),
+        py.get_type::<errors::NotFound>(),
+        py.get_type::<errors::AlreadyExists>(),
         py.get_type::<errors::DeployRefused>(),
         py.get_type::<errors::Gap>(),
         py.get_type::<errors::IndexIncomplete>(),

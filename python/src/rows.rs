@@ -58,7 +58,7 @@ enum Operation {
 }
 
 /// A range of keys, which are in JSON.
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(crate) struct Bounds {
     start: Option<String>,
     stop: Option<String>,

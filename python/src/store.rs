@@ -5,16 +5,14 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use clusterluck::durable::seams::foreign::{ForeignCall, ForeignWrite};
-use clusterluck::durable::seams::tools::ToolQuery;
 use clusterluck::durable::{
-    Caller, Change, DurableCall, Entries, Events, Follower, Keys, Query, Read, Transaction, Value, Version,
-    Watch, Write,
+    Caller, Change, DurableCall, Entries, Events, Follower, Keys, Read, Transaction, Value, Version, Watch,
+    Write,
 };
 use clusterluck::genserver::{JsonCast, JsonRequest};
 use clusterluck::table::Json;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::calls::{self, Outcome};
@@ -22,8 +20,8 @@ use crate::changes;
 use crate::deploys::{self, Check};
 use crate::durable::Class;
 use crate::errors::Error;
+use crate::lists::Listing;
 use crate::peer::{Peer, UnderWay, seconds};
-use crate::rows::Bounds;
 use crate::serving::{callers_here, turn_here};
 use crate::transactions::{self, Described};
 use crate::workflows;
@@ -239,32 +237,10 @@ impl Store {
         Ok((Job::new(py, &self.0, start), cursor))
     }
 
-    /// The rows of a collection of a kind and a key, each as its cursor, its key and its value.
-    fn rows(
-        &self,
-        py: Python<'_>,
-        of: (String, String),
-        field: &str,
-        bounds: &str,
-        after: Option<&str>,
-        timeout: f64,
-    ) -> PyResult<Cursor> {
-        let rows = self.caller()?.kind::<()>(&of.0).rows(&of.1, field);
-        Ok(Cursor::new(py, &self.0, Source::Rows(narrow(rows, bounds, after, timeout)?)))
-    }
-
-    /// The rows of an index, each as its cursor, its value and its key.
-    fn index(
-        &self,
-        py: Python<'_>,
-        kind: &str,
-        name: &str,
-        bounds: &str,
-        after: Option<&str>,
-        timeout: f64,
-    ) -> PyResult<Cursor> {
-        let rows = self.caller()?.kind::<()>(kind).index(name);
-        Ok(Cursor::new(py, &self.0, Source::Index(narrow(rows, bounds, after, timeout)?)))
+    /// The rows of a list of a kind. [`Listing`] has the form of each.
+    fn listing(&self, py: Python<'_>, kind: &str, request: &str) -> PyResult<Cursor> {
+        let listing = Listing::new(&self.caller()?.kind::<()>(kind), request)?;
+        Ok(Cursor::new(py, &self.0, Source::List(listing)))
     }
 
     /// The entries of a log of a kind and a key, each with its cursor and its number.
@@ -302,19 +278,6 @@ impl Store {
         let reader = after.into_iter().fold(reader, changes::Reader::after);
         Ok(Cursor::new(py, &self.0, Source::Feed { reader, waits }))
     }
-}
-
-fn narrow<V: DeserializeOwned>(
-    query: Query<Value, V>,
-    bounds: &str,
-    after: Option<&str>,
-    timeout: f64,
-) -> PyResult<ToolQuery<V>> {
-    let bounds: Bounds =
-        serde_json::from_str(bounds).map_err(|error| PyValueError::new_err(error.to_string()))?;
-    let query = query.timeout(seconds(timeout)?);
-    let query = if bounds.is_reversed { query.rev() } else { query };
-    Ok(ToolQuery::new(after.into_iter().fold(query, Query::after), bounds.into()))
 }
 
 impl Store {
@@ -382,8 +345,7 @@ pub(crate) enum Source {
     Keys(Keys),
     Entries(Entries<Json>),
     Changes(Watch<Json>),
-    Rows(ToolQuery<Value>),
-    Index(ToolQuery<String>),
+    List(Listing),
     Log(Follower<Value>),
     Events {
         events: Events<Value>,
@@ -404,6 +366,17 @@ impl Cursor {
         self.peer.get().shared()?;
         let item = self.buffer.items().pop_front();
         Ok(item.transpose()?)
+    }
+
+    /// Counts all rows of a list, up to a limit.
+    fn count(&self, py: Python<'_>, limit: u64) -> Job {
+        let buffer = Arc::clone(&self.buffer);
+        Job::new(py, &self.peer, async move {
+            let Source::List(listing) = &*buffer.source.lock().await else {
+                return Err(calls::Failure::unsent("only a list can be counted".to_owned()));
+            };
+            Ok(listing.count_up_to(limit).await?.to_string())
+        })
     }
 
     /// Waits until there is an item to take.
@@ -463,13 +436,7 @@ impl Source {
                 Change::Written { key, read } => entry(&key, &read),
                 _missed => "[]".to_owned(),
             }),
-            Self::Rows(rows) => {
-                rows.next().await?.map(|(key, value)| format!("[{},{key},{value}]", json!(rows.cursor())))
-            }
-            Self::Index(rows) => rows
-                .next()
-                .await?
-                .map(|(value, key)| format!("[{},{value},{}]", json!(rows.cursor()), json!(key))),
+            Self::List(listing) => listing.next().await?,
             Self::Log(log) => {
                 let (number, entry) = log.next().await?;
                 Some(format!("[{},{number},{entry}]", json!(log.cursor())))

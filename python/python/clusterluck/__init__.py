@@ -13,6 +13,7 @@ from clusterluck._collections import Log, Map
 from clusterluck._deploys import DeployCheck, Migration, Program
 from clusterluck._durable import Durable, DurableServer, Registers
 from clusterluck._errors import (
+    AlreadyExists,
     Backlog,
     CallFailed,
     CallTimeout,
@@ -24,6 +25,7 @@ from clusterluck._errors import (
     IndexIncomplete,
     InputDiffers,
     NoSuchRun,
+    NotFound,
     NotMigrated,
     Refused,
     RunEnded,
@@ -31,12 +33,13 @@ from clusterluck._errors import (
     RunFailed,
 )
 from clusterluck._events import Event
+from clusterluck._handlers import constructor
 from clusterluck._hosting import Retry, Turn
 from clusterluck._keys import Kind
 from clusterluck._node import Node
 from clusterluck._operating import QueueLimits, QueueSummary, Resumed, Tally, TenantSummary
 from clusterluck._queues import Queue
-from clusterluck._reading import Reader, StreamEvent
+from clusterluck._reading import Query, Reader, StreamEvent
 from clusterluck._registers import Missed, Register
 from clusterluck._runs import JournalEntry, ListedRun, Overlap, PastRun, PendingOperation, Progress, RunStatus, RunSummary, ScheduleSummary
 from clusterluck._tables import Table
@@ -44,6 +47,7 @@ from clusterluck._transactions import Part
 from clusterluck._workflows import Run, Selection, Workflows
 
 __all__ = [
+    "AlreadyExists",
     "Backlog",
     "CallFailed",
     "CallTimeout",
@@ -73,6 +77,7 @@ __all__ = [
     "Missed",
     "NoSuchRun",
     "Node",
+    "NotFound",
     "NotMigrated",
     "Overlap",
     "Part",
@@ -80,6 +85,7 @@ __all__ = [
     "PendingOperation",
     "Program",
     "Progress",
+    "Query",
     "Queue",
     "QueueLimits",
     "QueueSummary",
@@ -108,4 +114,5 @@ __all__ = [
     "Turn",
     "Workflows",
     "aio",
+    "constructor",
 ]

@@ -7,10 +7,10 @@ from clusterluck import _awaiting, _native
 from clusterluck._awaiting import Wait
 from clusterluck._changes import AsyncChangeReader, RowChange
 from clusterluck._deploys import Migration
-from clusterluck._durable_requests import KindRequests, RegisterRequests, ServerRequests
+from clusterluck._durable_requests import KindRequests, Page, RegisterRequests, ServerRequests
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT
-from clusterluck._reading import AsyncReader
+from clusterluck._reading import AsyncQuery, AsyncReader
 from clusterluck._registers import Missed, Register
 from clusterluck._stored import Upgrade
 from clusterluck._transactions import RegisterParts, ServerParts
@@ -97,13 +97,14 @@ class Durable(Kind[DurableServer]):
         start: object = None,
         stop: object = None,
         prefix: object = None,
+        starts_with: str | None = None,
         reverse: bool = False,
         after: str | None = None,
         timeout: float = TIMEOUT,
-    ) -> AsyncReader[tuple[Any, Any]]:
+    ) -> AsyncQuery[tuple[Any, Any]]:
         """The keys and values of a key's `Map`, or the numbers and entries of its `Log`, without a turn."""
-        request = self._requests.rows(key, field, of, keys, (start, stop, prefix, reverse), after, timeout)
-        return _awaiting.reader(self._wait, request)
+        page = Page(after, timeout, starts_with, reverse, start, stop, prefix)
+        return _awaiting.query(self._wait, self._requests.rows(key, field, of, keys, page))
 
     def index(
         self,
@@ -113,13 +114,61 @@ class Durable(Kind[DurableServer]):
         start: object = None,
         stop: object = None,
         prefix: object = None,
+        starts_with: str | None = None,
         reverse: bool = False,
         after: str | None = None,
         timeout: float = TIMEOUT,
-    ) -> AsyncReader[tuple[Any, str]]:
+    ) -> AsyncQuery[tuple[Any, str]]:
         """The values of an index in order, as the type `of`, each with its key."""
-        request = self._requests.index(name, of, (start, stop, prefix, reverse), after, timeout)
-        return _awaiting.reader(self._wait, request)
+        page = Page(after, timeout, starts_with, reverse, start, stop, prefix)
+        return _awaiting.query(self._wait, self._requests.index(name, of, page))
+
+    def index_with_states(
+        self,
+        name: str,
+        states: Any = Any,
+        of: Any = Any,
+        *,
+        version: int = 1,
+        start: object = None,
+        stop: object = None,
+        prefix: object = None,
+        starts_with: str | None = None,
+        reverse: bool = False,
+        after: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> AsyncQuery[tuple[Any, str, Any]]:
+        """Like `index`, and each entry also has the state of its key, as the type `states`. No handler runs."""
+        page = Page(after, timeout, starts_with, reverse, start, stop, prefix)
+        return _awaiting.query(self._wait, self._requests.index_with_states(name, states, of, version, page))
+
+    def scan(
+        self,
+        of: Any = Any,
+        *,
+        version: int = 1,
+        starts_with: str | None = None,
+        reverse: bool = False,
+        after: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> AsyncQuery[tuple[str, Any]]:
+        """The stored keys in order, each with its state as the type `of`. No handler runs."""
+        page = Page(after, timeout, starts_with, reverse)
+        return _awaiting.query(self._wait, self._requests.scan(of, version, page))
+
+    def scan_rows(
+        self,
+        field: str,
+        of: Any = Any,
+        *,
+        keys: Any = Any,
+        starts_with: str | None = None,
+        after: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> AsyncQuery[tuple[str, Any, Any]]:
+        """The rows of a `Map` or a `Log` in all keys: the key's name, and then the key and the value of the row."""
+        page = Page(after, timeout, starts_with)
+        return _awaiting.query(self._wait, self._requests.scan_rows(field, of, keys, page))
 
     @overload
     def follow(

@@ -5,7 +5,7 @@ from typing import Any, TypeVar
 
 from clusterluck._changes import AsyncChangeReader
 from clusterluck._native import UnderWay
-from clusterluck._reading import AsyncReader
+from clusterluck._reading import AsyncQuery, AsyncReader
 from clusterluck._requests import Batches, Dialogue, Items, Request, Rows
 
 T = TypeVar("T")
@@ -30,6 +30,11 @@ def iterator(wait: Wait, items: Items[T]) -> AsyncIterator[T]:
 
 def reader(wait: Wait, rows: Rows[T]) -> AsyncReader[T]:
     return AsyncReader(_Iterator(wait, Items(rows.cursor, str)), rows.read, rows.after)
+
+
+def query(wait: Wait, rows: Rows[T]) -> AsyncQuery[T]:
+    texts = _Iterator(wait, Items(rows.cursor, str))
+    return AsyncQuery(texts, rows.read, rows.after, lambda limit: result(wait, rows.count(limit)))
 
 
 def change_reader(wait: Wait, batches: Batches) -> AsyncChangeReader[Any]:

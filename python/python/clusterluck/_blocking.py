@@ -6,7 +6,7 @@ from typing import Any, TypeVar
 from clusterluck._changes import ChangeReader
 from clusterluck._native import Job
 from clusterluck._peer import Base
-from clusterluck._reading import Reader
+from clusterluck._reading import Query, Reader
 from clusterluck._requests import Batches, Dialogue, Items, Request, Rows
 from clusterluck._threads import this_thread
 
@@ -29,6 +29,11 @@ def iterator(caller: Base, items: Items[T]) -> Iterator[T]:
 
 def reader(caller: Base, rows: Rows[T]) -> Reader[T]:
     return Reader(_Iterator(caller, Items(rows.cursor, str)), rows.read, rows.after)
+
+
+def query(caller: Base, rows: Rows[T]) -> Query[T]:
+    texts = _Iterator(caller, Items(rows.cursor, str))
+    return Query(texts, rows.read, rows.after, lambda limit: result(rows.count(limit)))
 
 
 def change_reader(caller: Base, batches: Batches) -> ChangeReader[Any]:

@@ -6,10 +6,10 @@ from typing import Any, Generic, TypeVar, overload
 from clusterluck import _blocking
 from clusterluck._changes import ChangeReader, RowChange
 from clusterluck._deploys import Migration
-from clusterluck._durable_requests import KindRequests, RegisterRequests, ServerRequests
+from clusterluck._durable_requests import KindRequests, Page, RegisterRequests, ServerRequests
 from clusterluck._keys import Kind, Methods
 from clusterluck._peer import TIMEOUT, Base
-from clusterluck._reading import Reader
+from clusterluck._reading import Query, Reader
 from clusterluck._registers import Missed, Register
 from clusterluck._stored import Upgrade
 from clusterluck._transactions import RegisterParts, ServerParts
@@ -99,17 +99,19 @@ class Durable(Kind[DurableServer]):
         start: object = None,
         stop: object = None,
         prefix: object = None,
+        starts_with: str | None = None,
         reverse: bool = False,
         after: str | None = None,
         timeout: float = TIMEOUT,
-    ) -> Reader[tuple[Any, Any]]:
+    ) -> Query[tuple[Any, Any]]:
         """The keys and values of a key's `Map`, or the numbers and entries of its `Log`, without a turn.
 
-        `of` and `keys` are their types, and the range is as for `Map.items`. They are read in pages, and are not one
-        snapshot. `timeout` applies to each page.
+        `of` and `keys` are their types, and the range is as for `Map.items`. `starts_with` selects the keys that begin
+        with a text, in the element after the `prefix` of a tuple. The rows are read in pages, and are not one snapshot.
+        `timeout` applies to each page.
         """
-        request = self._requests.rows(key, field, of, keys, (start, stop, prefix, reverse), after, timeout)
-        return _blocking.reader(self._caller, request)
+        page = Page(after, timeout, starts_with, reverse, start, stop, prefix)
+        return _blocking.query(self._caller, self._requests.rows(key, field, of, keys, page))
 
     def index(
         self,
@@ -119,17 +121,74 @@ class Durable(Kind[DurableServer]):
         start: object = None,
         stop: object = None,
         prefix: object = None,
+        starts_with: str | None = None,
         reverse: bool = False,
         after: str | None = None,
         timeout: float = TIMEOUT,
-    ) -> Reader[tuple[Any, str]]:
+    ) -> Query[tuple[Any, str]]:
         """The values of an index in order, as the type `of`, each with its key.
 
         It sees every turn that was acknowledged before it began. The other arguments are as for `rows`. Iterating
         raises `IndexIncomplete` while the index is being built, or if no node declares it.
         """
-        request = self._requests.index(name, of, (start, stop, prefix, reverse), after, timeout)
-        return _blocking.reader(self._caller, request)
+        page = Page(after, timeout, starts_with, reverse, start, stop, prefix)
+        return _blocking.query(self._caller, self._requests.index(name, of, page))
+
+    def index_with_states(
+        self,
+        name: str,
+        states: Any = Any,
+        of: Any = Any,
+        *,
+        version: int = 1,
+        start: object = None,
+        stop: object = None,
+        prefix: object = None,
+        starts_with: str | None = None,
+        reverse: bool = False,
+        after: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> Query[tuple[Any, str, Any]]:
+        """Like `index`, and each entry also has the state of its key, as the type `states`. No handler runs.
+
+        The states are as those of `scan`.
+        """
+        page = Page(after, timeout, starts_with, reverse, start, stop, prefix)
+        return _blocking.query(self._caller, self._requests.index_with_states(name, states, of, version, page))
+
+    def scan(
+        self,
+        of: Any = Any,
+        *,
+        version: int = 1,
+        starts_with: str | None = None,
+        reverse: bool = False,
+        after: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> Query[tuple[str, Any]]:
+        """The stored keys in order, each with its state as the type `of`. No handler runs.
+
+        For a kind in Python, give `version` as to `serve_durable`. The collections of a state have only their lengths.
+        """
+        page = Page(after, timeout, starts_with, reverse)
+        return _blocking.query(self._caller, self._requests.scan(of, version, page))
+
+    def scan_rows(
+        self,
+        field: str,
+        of: Any = Any,
+        *,
+        keys: Any = Any,
+        starts_with: str | None = None,
+        after: str | None = None,
+        timeout: float = TIMEOUT,
+    ) -> Query[tuple[str, Any, Any]]:
+        """The rows of a `Map` or a `Log` in all keys: the key's name, and then the key and the value of the row.
+
+        They ascend by that name, and `starts_with` applies to it. `of` and `keys` are as for `rows`.
+        """
+        page = Page(after, timeout, starts_with)
+        return _blocking.query(self._caller, self._requests.scan_rows(field, of, keys, page))
 
     @overload
     def follow(
@@ -196,7 +255,7 @@ class Durable(Kind[DurableServer]):
     def delete(self, key: str, *, timeout: float = TIMEOUT) -> bool:
         """Deletes a key's state, collections and reminders. No handler runs. `False` if it had no state.
 
-        It waits until the key's inbox is empty. A later message begins the key again.
+        It waits until the key's inbox is empty. The key is then absent, or has its first state.
         """
         return _blocking.result(self._requests.delete(key, timeout))
 

@@ -1,9 +1,10 @@
 """The requests for durable servers, registers and streams."""
 
+import json
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
-from clusterluck import _delivered, _reading, _values
+from clusterluck import _delivered, _ordering, _reading, _values
 from clusterluck._collections import bounds
 from clusterluck._deploys import Checking, DeployCheck, Migration, OnProgress, Program
 from clusterluck._native import Store
@@ -17,8 +18,18 @@ T = TypeVar("T")
 
 CurrentStore = Callable[[], Store]
 """A blocking client has another one after a fork."""
-Range = tuple[object, object, object, bool]
-"""The arguments `start`, `stop`, `prefix` and `reverse`."""
+
+
+class Page(NamedTuple):
+    """The arguments that select the rows of a list."""
+
+    after: str | None
+    timeout: float
+    starts_with: str | None
+    reverse: bool = False
+    start: object = None
+    stop: object = None
+    prefix: object = None
 
 
 class ServerRequests:
@@ -55,15 +66,38 @@ class KindRequests:
     def keys(self, prefix: str, after: str | None) -> Items[str]:
         return Items(self._store().keys(self._kind, prefix, after), _values.load)
 
-    def rows(
-        self, key: str, field: str, of: Any, keys: Any, within: Range, after: str | None, timeout: float
-    ) -> Rows[tuple[Any, Any]]:
-        query = _values.dump(bounds(*within, keys))
-        return Rows(self._store().rows((self._kind, key), field, query, after, timeout), _reading.row(keys, of), after)
+    def rows(self, key: str, field: str, of: Any, keys: Any, page: Page) -> Rows[tuple[Any, Any]]:
+        return self._list({"rows": [key, field]}, keys, page, _reading.row(keys, of))
 
-    def index(self, name: str, of: Any, within: Range, after: str | None, timeout: float) -> Rows[tuple[Any, str]]:
-        query = _values.dump(bounds(*within, of))
-        return Rows(self._store().index(self._kind, name, query, after, timeout), _reading.row(of, str), after)
+    def index(self, name: str, of: Any, page: Page) -> Rows[tuple[Any, str]]:
+        return self._list({"index": name}, of, page, _reading.row(of, str))
+
+    def index_with_states(
+        self, name: str, states: Any, of: Any, version: int, page: Page
+    ) -> Rows[tuple[Any, str, Any]]:
+        decode = _delivered.states(states, version, None)
+
+        def read(value: Any, key: str, state: Any) -> tuple[Any, str, Any]:
+            return _ordering.read(value, of), key, decode(key, state)
+
+        return self._list({"index_with_states": name}, of, page, read)
+
+    def scan(self, of: Any, version: int, page: Page) -> Rows[tuple[str, Any]]:
+        decode = _delivered.states(of, version, None)
+        return self._list("states", str, page, lambda key, state: (key, decode(key, state)))
+
+    def scan_rows(self, field: str, of: Any, keys: Any, page: Page) -> Rows[tuple[str, Any, Any]]:
+        decode = _reading.row(keys, of)
+        return self._list({"rows_of_all_keys": field}, str, page, lambda key, *row: (key, *decode(*row)))
+
+    def _list(self, table: object, keys: Any, page: Page, read: Callable[..., T]) -> Rows[T]:
+        """`python/src/lists.rs` has the tables, and the elements of their rows."""
+        if not isinstance(page.starts_with, str | None):
+            raise TypeError(f"`starts_with` is a str, not {type(page.starts_with).__name__}")
+        within = bounds(page.start, page.stop, page.prefix, page.reverse, keys)
+        request = {"table": table, "bounds": within, "starts_with": page.starts_with, "after": page.after}
+        cursor = self._store().listing(self._kind, json.dumps(request | {"timeout": page.timeout}))
+        return Rows(cursor, read, page.after)
 
     def follow(self, key: str, field: str, of: Any, start: int, after: str | None) -> Rows[tuple[int, Any]]:
         return Rows(self._store().follow((self._kind, key), field, start, after), _reading.row(int, of), after)

@@ -54,6 +54,14 @@ class Cycle(CallFailed):
     """A handler has called a durable server that waits for that handler. The call was not executed: use `Turn.send`."""
 
 
+class NotFound(CallFailed):
+    """The key is absent: its class has a constructor, which has not created it."""
+
+
+class AlreadyExists(CallFailed):
+    """A constructor was called for a key that exists. Nothing has changed."""
+
+
 class Gap(CallFailed):
     """Entries of a log or events of a stream were dropped before they were read. The iterator continues after them."""
 

@@ -2,7 +2,7 @@
 
 import inspect
 from collections.abc import Callable
-from typing import Any, get_type_hints
+from typing import Any, TypeVar, get_type_hints
 
 from clusterluck import _models, _types, _values
 from clusterluck._quoting import VALUE_BYTES_MAX, shorten
@@ -11,6 +11,31 @@ from clusterluck._quoting import VALUE_BYTES_MAX, shorten
 # and says so in white space after the JSON. Rust skips it, so it needs no other form of the message.
 _ONE_ARGUMENT = "\t\r\t \t"
 _ALL_ARGUMENTS = "\t\r\t\t\t"
+
+_Function = TypeVar("_Function")
+_CONSTRUCTOR = "_clusterluck_constructor"
+
+
+def constructor(method: _Function) -> _Function:
+    """Marks a class method of a durable server that returns a new object. Its message creates a key.
+
+    A key is absent until then, and other calls raise `NotFound`. A second creation raises `AlreadyExists`.
+    """
+    setattr(getattr(method, "__func__", method), _CONSTRUCTOR, True)
+    return method
+
+
+def constructors_of(of: type) -> dict[str, Callable[..., Any]]:
+    """The functions of a class's constructors, by name. Raises `TypeError` for one that is no public class method."""
+    found: dict[str, Callable[..., Any]] = {}
+    for name in dir(of):
+        attribute = inspect.getattr_static(of, name, None)
+        function = attribute.__func__ if isinstance(attribute, classmethod | staticmethod) else attribute
+        if inspect.isfunction(function) and hasattr(function, _CONSTRUCTOR):
+            if not isinstance(attribute, classmethod) or name.startswith("_"):
+                raise TypeError(f"{of.__name__}.{name} is a constructor: make it a `@classmethod` with a public name")
+            found[name] = function
+    return found
 
 
 def encode_arguments(message: str, by_position: tuple[object, ...], by_name: dict[str, object]) -> _values.Encoded:

@@ -95,8 +95,15 @@ class Turn:
         self._add("cancel", name)
 
     def send(self, kind: str, key: str, message: str, value: object = None) -> None:
-        """Casts a message to another durable server, where it takes effect exactly once and in order."""
+        """Casts a message to another durable server, where it takes effect exactly once and in order.
+
+        If that key is absent, the message is set aside for an operator.
+        """
         self._add("send", [kind, key, self._message(kind, message, value)])
+
+    def send_if_exists(self, kind: str, key: str, message: str, value: object = None) -> None:
+        """Like `send`, but the message is dropped if that key has no stored state when its turn comes."""
+        self._add("send_if_exists", [kind, key, self._message(kind, message, value)])
 
     def set_register(self, registers: str, key: str, value: object, *, of: Any = Any) -> None:
         """Sets a key of the registers of that name, by a message as `send` does.
@@ -155,6 +162,7 @@ class HostedKind:
         self.state = state
         self._coroutines = coroutines
         self.handlers = Handlers(state.of, Turn, prefers_names=True)
+        self.handlers.methods |= {name: Method(each, Turn, True) for name, each in state.constructors.items()}
         self._runs: Counter[tuple[str, Method]] = Counter()
         self._lock = threading.Lock()
         self._first_states = FirstStates()
@@ -193,6 +201,8 @@ class HostedKind:
         with self._counted((turn.key, method), tag):
             running.set(rows)
             try:
+                if stored is None and self.state.constructors:
+                    return self._create(turn, rows, method, arguments)
                 return self._run(turn, stored, rows, method, arguments)
             finally:
                 running.set(None)
@@ -214,6 +224,21 @@ class HostedKind:
                 if self._runs[run] == 0:
                     del self._runs[run]
 
+    def _create(self, turn: Turn, rows: Rows, method: Method, arguments: list[Any]) -> dict[str, object]:
+        """The store gives an absent key only the message of a constructor."""
+        try:
+            returned = method.method(self.state.of, *([turn] if method.takes_context else []), *arguments)
+            created = self._coroutines.finish(returned)
+        finally:
+            turn._has_returned = True
+        if not isinstance(created, self.state.of):
+            raise TypeError(f"a constructor must return the new {self.state.of.__name__}")
+        loaded = Loaded(self.state, turn.key, None, rows, created=created)
+        slots, text = loaded.slots(), loaded.text()
+        loaded.check(text)
+        rows.check_reads()
+        return _outcome(turn, None, loaded.to_store(text, slots), has_only_defaults=False)
+
     def _run(
         self, turn: Turn, stored: Stored | None, rows: Rows, method: Method, arguments: list[Any]
     ) -> dict[str, object]:
@@ -231,13 +256,7 @@ class HostedKind:
         if is_unchanged and (stored is None or stored[1] != text):
             # A generated default, such as a random token, has to be stored: the next turn would get another.
             is_unchanged = not self._may_vary(text, turn.key, stored, rows)
-        return {
-            "reply": _values.dump(reply),
-            "state": None if is_unchanged else loaded.to_store(text, slots),
-            "has_only_defaults": is_read,
-            "effects": turn._effects,
-            "is_deleted": turn._is_deleted,
-        }
+        return _outcome(turn, reply, None if is_unchanged else loaded.to_store(text, slots), has_only_defaults=is_read)
 
     def _may_vary(self, text: str, key: str, stored: Stored | None, rows: Rows) -> bool:
         def again() -> str:
@@ -247,6 +266,17 @@ class HostedKind:
             return self._first_states.may_vary(text, key, again)
         # An earlier program cannot read a new version, so a mere read stores it only if it must.
         return text != again() or (stored[0] == self.state.version and adds_time(text, stored[1]))
+
+
+def _outcome(turn: Turn, reply: object, state: Stored | None, *, has_only_defaults: bool) -> dict[str, object]:
+    """All that is to be committed. `state` is `None` if it is unchanged."""
+    return {
+        "reply": _values.dump(reply),
+        "state": state,
+        "has_only_defaults": has_only_defaults,
+        "effects": turn._effects,
+        "is_deleted": turn._is_deleted,
+    }
 
 
 def require_positive(**times: float) -> None:

@@ -216,7 +216,10 @@ class Node(Caller):
         Every node that opens the store calls this once. A node that was started without `durable` opens the store now, and
         founds it only if it has no seed nodes.
 
-        `begin` creates the object of a key that has never changed. `upgrades[1]` converts the stored fields of version 1 into
+        If the class has a `constructor`, a key is absent until that creates it. Otherwise `begin` creates the object of a key that
+        has never changed, and by default the class itself does.
+
+        `upgrades[1]` converts the stored fields of version 1 into
         those of version 2, and so on up to `version`. `delete_after` deletes a key that has had no message for that many
         seconds, and has no reminder. `idempotency_ttl` is for how many seconds an idempotency key is remembered: a day by default,
         and at least an hour.
@@ -237,8 +240,10 @@ class Node(Caller):
         policy = None if retry is None else dataclasses.astuple(retry)
         hosted = HostedKind(StateClass(server, begin, version, upgrades or {}), self._servers.coroutines)
         indexed = [hosted.state.index(name, fields) for name, fields in (indexes or {}).items()]
-        how = {"delete_after": delete_after, "turn_timeout": turn_timeout, "retry": policy, "indexes": indexed}
+        how: dict[str, object] = {"delete_after": delete_after, "turn_timeout": turn_timeout, "retry": policy}
+        how["indexes"] = indexed
         how["idempotency_ttl"] = idempotency_ttl
+        how["constructors"] = list(hosted.state.constructors)
         how["class"] = _structure.for_deploy(hosted.state)
         feeds = [] if changes is None else [hosted.add_feed(None, changes)]
         feeds += [hosted.add_feed(field, feed) for field, feed in (row_changes or {}).items()]

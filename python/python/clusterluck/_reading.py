@@ -1,6 +1,6 @@
 """Reads collections, indexes and streams from outside a turn."""
 
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
@@ -52,6 +52,38 @@ class AsyncReader(_Position[T], AsyncIterator[T]):
 
     async def __anext__(self) -> T:
         return self._decode(await anext(self._texts))
+
+
+class Query(Reader[T]):
+    """The rows of a collection, an index or a scan."""
+
+    def __init__(
+        self, texts: Iterator[str], read: Callable[..., T], after: str | None, count: Callable[[int | None], int]
+    ) -> None:
+        super().__init__(texts, read, after)
+        self._count = count
+
+    def count(self, limit: int | None = None) -> int:
+        """The number of all its rows up to `limit`, whatever its cursor and whichever it has returned."""
+        return self._count(limit)
+
+
+class AsyncQuery(AsyncReader[T]):
+    """The rows of a collection, an index or a scan."""
+
+    def __init__(
+        self,
+        texts: AsyncIterator[str],
+        read: Callable[..., T],
+        after: str | None,
+        count: Callable[[int | None], Awaitable[int]],
+    ) -> None:
+        super().__init__(texts, read, after)
+        self._count = count
+
+    async def count(self, limit: int | None = None) -> int:
+        """The number of all its rows up to `limit`, whatever its cursor and whichever it has returned."""
+        return await self._count(limit)
 
 
 def row(keys: Any, values: Any) -> Callable[[Any, Any], Any]:

@@ -39,6 +39,12 @@ class Rows(Generic[T]):
     read: Callable[..., T]
     after: str | None
 
+    def count(self, limit: int | None) -> Request[int]:
+        """Only a `Query` has it."""
+        if limit is not None and not 0 <= limit < 2**64:
+            raise ValueError(f"`limit` is {limit}: give a whole number from 0")
+        return Request(self.cursor.count(2**64 - 1 if limit is None else limit), int)
+
 
 @dataclass
 class Batches:

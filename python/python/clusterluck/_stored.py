@@ -5,7 +5,7 @@ from typing import Any, get_args, get_origin
 
 from clusterluck import _models, _ordering, _state, _types, _values
 from clusterluck._collections import Collection, Log, Map, Rows
-from clusterluck._handlers import Refused
+from clusterluck._handlers import Refused, constructors_of
 from clusterluck._unknown import Unknown
 
 Upgrade = Callable[[Any], Any]
@@ -30,6 +30,9 @@ class StateClass:
         if not 1 <= version < 2**32 or any(not 1 <= old < version for old in upgrades):
             raise ValueError("a version is a whole number from 1, and `upgrades` has only earlier versions")
         self.of, self.version, self.upgrades = of, version, dict(upgrades)
+        self.constructors = constructors_of(of)
+        if self.constructors and begin is not None:
+            raise ValueError(f"{of.__name__} has a constructor, so its keys have no first state: remove `begin`")
         self.begin = begin or (lambda key: of())
         self.collections: dict[str, Any] = {}
         """The types of the fields that are a `Log` or a `Map`."""
@@ -69,15 +72,27 @@ class StateClass:
 
 
 class Loaded:
-    """The object of one turn. `repair` changes the upgraded fields of a state that the class cannot read."""
+    """The object of one turn. `repair` changes the upgraded fields of a state that the class cannot read.
+
+    `created` is the result of a constructor.
+    """
 
     def __init__(
-        self, of: StateClass, key: str, stored: Stored | None, rows: Rows, repair: Upgrade | None = None
+        self,
+        of: StateClass,
+        key: str,
+        stored: Stored | None,
+        rows: Rows,
+        repair: Upgrade | None = None,
+        created: object = None,
     ) -> None:
         self._class, self._rows, self._unknown = of, rows, Unknown()
         self._repair = repair
         self._unknown_slots: Slots = {}
-        self.server = of.begin(key) if stored is None else self._load(*stored)
+        if stored is not None:
+            self.server = self._load(*stored)
+        else:
+            self.server = of.begin(key) if created is None else created
         self.adopt_fields()
 
     def adopt_fields(self) -> None:

@@ -22,6 +22,7 @@ from clusterluck._events import Event, events
 from clusterluck._keys import Kind, Methods
 from clusterluck._node import COPIES, SHARDS
 from clusterluck._peer import TIMEOUT, To, place
+from clusterluck._reading import AsyncQuery as AsyncQuery
 from clusterluck._reading import AsyncReader as AsyncReader
 from clusterluck._reading import StreamEvent
 from clusterluck._signals import POLL, stop_signals
