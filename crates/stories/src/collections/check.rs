@@ -15,11 +15,18 @@ pub enum Shelves {}
 #[derive(Debug, Clone)]
 pub enum Ask {
     Turn(Turn),
+    /// The turn of the constructor.
+    Open(Turn),
     /// All rows, from outside a turn.
     Map,
     Log,
     /// The whole index. This key has this number in its rows.
     Index(u64),
+    /// The key's entries in the index, each with the id of the last turn in its state.
+    IndexWithStates,
+    /// The key in a scan: no row, or the row 0 with the id of its last turn.
+    State,
+    CountOfMap,
     /// The next entry, for the follower with this unique number. It begins at 0.
     Follow(u64),
     /// The next event, for the outside reader with this unique number.
@@ -33,6 +40,9 @@ pub enum Ask {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Seen {
     Reply(Vec<u64>),
+    /// A turn was rejected because its key exists, or because it does not.
+    Exists(bool),
+    Count(u64),
     Rows(Vec<(u64, u64)>),
     Entry(u64, u64),
     Gap(u64),
@@ -83,7 +93,7 @@ struct Replay<'a> {
 impl<'a> Replay<'a> {
     fn of(operations: &'a [Op], audit: usize, ids: &'a [u64]) -> Result<Self, Violation> {
         let turn = |(index, operation): (usize, &'a Op)| match &operation.input {
-            Ask::Turn(turn) => Some((turn.id, (index, turn))),
+            Ask::Turn(turn) | Ask::Open(turn) => Some((turn.id, (index, turn))),
             _ => None,
         };
         let mut unplaced: BTreeMap<u64, _> = operations.iter().enumerate().filter_map(turn).collect();
@@ -99,7 +109,10 @@ impl<'a> Replay<'a> {
                 ));
             };
             let operation = &operations[index];
-            if operation.is_refused() || turn.end == End::Fail {
+            if operation.is_refused()
+                || matches!(operation.output(), Some(Seen::Exists(_)))
+                || turn.end == End::Fail
+            {
                 return Err(Violation::new("failed turn took effect", index, "the stream has its event"));
             }
             if turns.iter().any(|earlier| operation.precedes(earlier)) {
@@ -108,6 +121,14 @@ impl<'a> Replay<'a> {
                     index,
                     "its event follows that of a later turn",
                 ));
+            }
+            if matches!(operation.input, Ask::Open(_)) == model.exists() {
+                let fault = if model.exists() {
+                    "it creates a key that exists"
+                } else {
+                    "no constructor has created its key"
+                };
+                wrong_reply.get_or_insert(Violation::new("wrong creation", index, fault));
             }
             let expected = Seen::Reply(model.apply(turn));
             if operation.output().is_some_and(|reply| *reply != expected) {
@@ -121,7 +142,8 @@ impl<'a> Replay<'a> {
             states.push(model.clone());
         }
         // It comes first, because a lost turn also makes later replies wrong.
-        if let Some((index, _)) = unplaced.values().find(|(index, _)| operations[*index].output().is_some()) {
+        let is_acknowledged = |index: &usize| matches!(operations[*index].output(), Some(Seen::Reply(_)));
+        if let Some((index, _)) = unplaced.values().find(|(index, _)| is_acknowledged(index)) {
             return Err(Violation::new("acknowledged turn lost", *index, "the stream lacks its event"));
         }
         let (followers, readers, consumers) = Default::default();
@@ -134,7 +156,19 @@ impl<'a> Replay<'a> {
         let most = self.turns.iter().take_while(|turn| !operation.precedes(turn)).count();
         let states = &self.states[least..=most];
         match (&operation.input, seen) {
-            (Ask::Turn(_), _) => Ok(()),
+            (ask @ (Ask::Turn(_) | Ask::Open(_)), Seen::Exists(exists)) => {
+                let is_right = matches!(ask, Ask::Open(_)) == *exists
+                    && states.iter().any(|state| state.exists() == *exists);
+                require(is_right, "wrong rejection", || "the key was never so during the call".to_owned())
+            }
+            (Ask::Turn(_) | Ask::Open(_), _) => Ok(()),
+            (Ask::State, Seen::Rows(rows)) => same_rows("wrong scan", rows, states, |state| {
+                state.exists().then_some((0, state.last)).into_iter().collect()
+            }),
+            (Ask::IndexWithStates, Seen::Rows(rows)) => same_rows("wrong state", rows, states, |state| {
+                state.indexed().into_iter().map(|value| (value, state.last)).collect()
+            }),
+            (Ask::CountOfMap, Seen::Count(count)) => same_count(*count, states),
             (Ask::Map, Seen::Rows(rows)) => same_rows("wrong map", rows, states, |state| state.map.clone()),
             (Ask::Log, Seen::Rows(rows)) => same_rows("wrong log", rows, states, |state| state.log.clone()),
             (Ask::Index(key), Seen::Rows(rows)) => {
@@ -175,6 +209,15 @@ fn same_rows(
     keys.into_iter().try_for_each(|key| {
         let is_explained = states.iter().any(|state| state.get(key) == seen.get(key));
         require(is_explained, rule, || format!("row {key} is as in none of {states:?}"))
+    })
+}
+
+/// It has each row that was there all the time, and none that never was.
+fn same_count(count: u64, states: &[Model]) -> Verdict {
+    let ever: BTreeSet<_> = states.iter().flat_map(|state| state.map.keys()).collect();
+    let always = ever.iter().filter(|key| states.iter().all(|state| state.map.contains_key(key))).count();
+    require((always as u64..=ever.len() as u64).contains(&count), "wrong count", || {
+        format!("expected {always} to {}", ever.len())
     })
 }
 

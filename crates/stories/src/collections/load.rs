@@ -11,8 +11,9 @@ use clusterluck::sim::history::{History, Pending};
 use clusterluck::sim::{self, Random, SECOND, World};
 use tokio::sync::Mutex;
 
+use super::catalogue;
 use super::check::{Ask, Seen, Shelves};
-use super::shelf::{End, Shelf, Step, Turn, WHOLE_STREAM};
+use super::shelf::{End, KEYS, Open, SHELVES, Shelf, Step, Turn, WHOLE_STREAM};
 
 /// What the machines of one run share.
 #[derive(Clone)]
@@ -61,21 +62,54 @@ impl Load {
         self.turn(&caller, random.below(KEYS), End::Commit, &mut random).await;
     }
 
+    /// If the key turns out to be absent, or to exist, it tries the other message.
     async fn turn(&self, caller: &Caller, key: u64, end: End, random: &mut Random) {
-        let steps = (0..=random.below(8)).map(|_| Step::random(random)).collect();
-        let turn = Turn { id: self.history.unique(), steps, end };
-        let operation = self.history.begin(key.to_string(), Ask::Turn(turn.clone()));
-        record(operation, &shelves(caller).key(key.to_string()).call(turn).await.map(Seen::Reply));
+        let opens_first = random.one_in(6);
+        for opens in [opens_first, !opens_first] {
+            let steps = (0..=random.below(8)).map(|_| Step::random(random)).collect();
+            let end = if opens && end == End::Delete { End::Commit } else { end };
+            let (turn, shelf) =
+                (Turn { id: self.history.unique(), steps, end }, shelves(caller).key(key.to_string()));
+            let (ask, call) = match opens {
+                true if random.one_in(2) => (
+                    Ask::Open(turn.clone()),
+                    shelf.call(Open(turn.clone())).idempotency_key(turn.id.to_string()),
+                ),
+                true => (Ask::Open(turn.clone()), shelf.call(Open(turn))),
+                false => (Ask::Turn(turn.clone()), shelf.call(turn)),
+            };
+            let operation = self.history.begin(key.to_string(), ask);
+            let seen = match call.await {
+                Err(Error::NotFound { .. }) => Ok(Seen::Exists(false)),
+                Err(Error::AlreadyExists { .. }) => Ok(Seen::Exists(true)),
+                reply => reply.map(Seen::Reply),
+            };
+            record(operation, &seen);
+            self.world.sometimes(seen == Ok(Seen::Exists(false)), ABSENT);
+            self.world.sometimes(seen == Ok(Seen::Exists(true)), EXISTS);
+            if !matches!(seen, Ok(Seen::Exists(_))) {
+                return;
+            }
+        }
     }
 
-    /// Reads collections and the index from outside, during the storm.
+    /// Reads collections, the index and the states from outside, and counts, during the storm.
     pub(crate) async fn query(self, caller: Caller) {
         let mut random = self.world.random();
         while self.is_stormy() {
-            self.world.run_for(Duration::from_millis(1 + random.below(2_000))).await;
-            match random.below(3) {
+            self.world.run_for(Duration::from_millis(1 + random.below(1_000))).await;
+            match random.below(8) {
                 0 => self.index(&caller, random.one_in(2)).await,
-                which => self.rows(&caller, random.below(KEYS), which == 1, random.one_in(2)).await,
+                1 => self.index_with_states(&caller, random.one_in(2)).await,
+                2 => self.states(&caller, random.one_in(2)).await,
+                3 => self.rows_of_all_keys(&caller, random.one_in(2)).await,
+                4 => self.count_of_map(&caller, random.below(KEYS)).await,
+                5 => {
+                    let verdict = catalogue::check_count(&caller, &mut random).await;
+                    self.world.always(verdict != Ok(false), "a count has each entry once");
+                    self.world.sometimes(verdict.is_ok(), COUNTED);
+                }
+                which => self.rows(&caller, random.below(KEYS), which == 6, random.one_in(2)).await,
             }
         }
     }
@@ -96,6 +130,66 @@ impl Load {
         let numbered = |(value, key): (u64, String)| (value, key.parse().expect("each key is a number"));
         let seen = rows.map(|rows| ascending(rows.into_iter().map(numbered).collect(), is_reversed));
         operations.into_iter().for_each(|operation| record(operation, &seen));
+    }
+
+    async fn index_with_states(&self, caller: &Caller, is_reversed: bool) {
+        let query = shelves(caller).index::<u64>(INDEX).with_states(SHELVES);
+        self.of_all_keys(Ask::IndexWithStates, is_reversed, async {
+            let entries = if is_reversed { query.rev() } else { query }.take(ROWS_MAX).await?;
+            let is_matching = entries.iter().all(|(value, (_, shelf))| shelf.indexed().contains(value));
+            self.world.always(is_matching, "each listed state matches its entry");
+            Ok(entries.into_iter().map(|(value, (key, shelf))| (key, (value, shelf.last))).collect())
+        })
+        .await;
+    }
+
+    async fn states(&self, caller: &Caller, is_reversed: bool) {
+        let query = shelves(caller).scan();
+        self.of_all_keys(Ask::State, is_reversed, async {
+            let states = if is_reversed { query.rev() } else { query }.take(ROWS_MAX).await?;
+            self.world.always(states.is_sorted_by(|one, next| (one.0 < next.0) != is_reversed), SCANS_ASCEND);
+            Ok(states.into_iter().map(|(key, shelf)| (key, (0, shelf.last))).collect())
+        })
+        .await;
+    }
+
+    async fn rows_of_all_keys(&self, caller: &Caller, is_log: bool) {
+        let (ask, field) = if is_log { (Ask::Log, "log") } else { (Ask::Map, "map") };
+        self.of_all_keys(ask, false, async {
+            let rows = shelves(caller).scan_rows(field).take(ROWS_MAX).await?;
+            self.world.always(rows.is_sorted(), SCANS_ASCEND);
+            Ok(rows)
+        })
+        .await;
+    }
+
+    /// Records the rows of one read in the history of each key.
+    async fn of_all_keys(
+        &self,
+        ask: Ask,
+        is_reversed: bool,
+        read: impl Future<Output = Result<Vec<KeyedRow>, Error>>,
+    ) {
+        let operations = Vec::from_iter(
+            (0..KEYS).map(|key| (key.to_string(), self.history.begin(key.to_string(), ask.clone()))),
+        );
+        let rows = read.await;
+        let is_known = |(owner, _): &KeyedRow| operations.iter().any(|(key, _)| key == owner);
+        self.world.always(rows.iter().flatten().all(is_known), "a list has only keys of the load");
+        for (key, operation) in operations {
+            let own = |rows: Vec<KeyedRow>| {
+                rows.into_iter().filter(|(owner, _)| *owner == key).map(|(_, row)| row).collect()
+            };
+            record(operation, &rows.clone().map(|rows| ascending(own(rows), is_reversed)));
+        }
+    }
+
+    async fn count_of_map(&self, caller: &Caller, key: u64) {
+        let operation = self.history.begin(key.to_string(), Ask::CountOfMap);
+        record(
+            operation,
+            &shelves(caller).rows::<u64, u64>(key.to_string(), "map").count().await.map(Seen::Count),
+        );
     }
 
     /// Follows one log until nothing arrives any more.
@@ -157,7 +251,18 @@ impl Load {
     /// Reads everything, once nothing changes any more.
     pub(crate) async fn audit(self, caller: Caller) -> sim::Result {
         self.index(&caller, false).await;
+        self.index_with_states(&caller, false).await;
+        self.states(&caller, false).await;
+        self.rows_of_all_keys(&caller, false).await;
+        let mut index = shelves(&caller).index::<u64>(INDEX);
+        self.world.always(
+            index.count().await? == index.take(ROWS_MAX).await?.len() as u64,
+            "a count has each entry once",
+        );
         for key in 0..KEYS {
+            let set_aside = shelves(&caller).key(key.to_string()).discard_failing().await?;
+            self.world.sometimes(set_aside > 0, SET_ASIDE);
+            self.count_of_map(&caller, key).await;
             self.rows(&caller, key, false, false).await;
             self.rows(&caller, key, true, false).await;
         }
@@ -199,6 +304,9 @@ impl Load {
     }
 }
 
+/// A row, after the name of its key.
+type KeyedRow = (String, (u64, u64));
+
 enum Waited<T> {
     Got(T),
     Cancelled,
@@ -206,7 +314,7 @@ enum Waited<T> {
 }
 
 fn shelves(caller: &Caller) -> Durable<Shelf> {
-    caller.kind(KIND)
+    caller.get(SHELVES)
 }
 
 fn record(operation: Pending<Shelves>, result: &Result<Seen, Error>) {
@@ -236,10 +344,13 @@ fn by_key(events: &[Event<u64>]) -> BTreeMap<String, Vec<u64>> {
     ids
 }
 
-pub(crate) const KIND: &str = "shelves";
 pub(crate) const INDEX: &str = "labels";
 pub(crate) const GAP: &str = "a follower is told of a gap";
-const KEYS: u64 = 5;
+pub(crate) const ABSENT: &str = "a call finds its key absent";
+pub(crate) const EXISTS: &str = "a constructor finds its key";
+pub(crate) const SET_ASIDE: &str = "a message to an absent key is set aside";
+pub(crate) const COUNTED: &str = "entries are counted in the storm";
+const SCANS_ASCEND: &str = "a scan has the order of its keys";
 /// More than any query has.
 const ROWS_MAX: usize = 1_000;
 /// The other keys are also deleted, which restarts the numbers of their logs.

@@ -1,5 +1,6 @@
-//! Maps, logs, an index and streams under a nemesis.
+//! Maps, logs, an index and streams under a nemesis, with absent keys, pages with states, scans and counts.
 
+mod catalogue;
 pub mod check;
 mod load;
 pub mod shelf;
@@ -8,13 +9,12 @@ use std::time::Duration;
 
 use clusterluck::Builder;
 use clusterluck::durable::names::EventStream;
-use clusterluck::durable::names::Server;
 use clusterluck::durable::{Kind, Store, Stream};
 use clusterluck::sim::{self, SECOND, World};
 
 use self::check::CONSUMERS;
-use self::load::{INDEX, KIND, Load};
-use self::shelf::{SHORT_STREAM, Shelf, WHOLE_STREAM};
+use self::load::{INDEX, Load};
+use self::shelf::{SHELVES, SHORT_STREAM, Shelf, WHOLE_STREAM};
 use crate::harness::{COMPARED, Plan, Stage, Story, TURN_TIMEOUT, app};
 
 pub const STORY: Story = Story {
@@ -22,6 +22,11 @@ pub const STORY: Story = Story {
     branches: &[
         COMPARED,
         load::GAP,
+        load::ABSENT,
+        load::EXISTS,
+        load::SET_ASIDE,
+        load::COUNTED,
+        "a message to a key without a state is dropped",
         "garbage is swept",
         "an index is built",
         "an index is dropped",
@@ -43,6 +48,7 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
     let load = Load::new(&world);
     let shared = load.clone();
     let stage = Stage::start(&world, move |builder| member(builder, shared.clone())).await?;
+    let stage = stage.audit(catalogue::fill).await?;
     stage.everywhere(&load, Load::write);
     stage.everywhere(&load, Load::query);
     stage.everywhere(&load, Load::follow);
@@ -63,7 +69,7 @@ async fn run(world: World, plan: Plan) -> sim::Result<Stage> {
 
 async fn member(builder: Builder, load: Load) -> sim::Result<Store> {
     let world = World::current().expect("it runs in a simulation");
-    let node = app(2).start(builder).await?;
+    let node = catalogue::declare(app(2)).start(builder).await?;
     let (store, service) = (node.store().clone(), node.durable_service());
     let consumed = |stream: Stream<u64>, name| {
         let load = load.clone();
@@ -78,7 +84,7 @@ async fn member(builder: Builder, load: Load) -> sim::Result<Store> {
     } else {
         kind = kind.index(INDEX, Shelf::indexed);
     }
-    Server::named(KIND).declare(service, kind)?;
+    SHELVES.declare(service, kind)?;
     Ok(store)
 }
 

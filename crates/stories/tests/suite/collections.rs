@@ -6,12 +6,13 @@ use stories::collections::shelf::{End, Step, Turn};
 
 /// A correct history of one key, one operation after the other. Turn 3 has an unknown outcome, and turn 4 is refused.
 fn history() -> Vec<Op> {
-    let turn = |id, steps: &[Step]| Ask::Turn(Turn { id, steps: steps.to_vec(), end: End::Commit });
+    let with_steps = |id, steps: &[Step]| Turn { id, steps: steps.to_vec(), end: End::Commit };
+    let turn = |id, steps: &[Step]| Ask::Turn(with_steps(id, steps));
     let [reply, events] =
         [Seen::Reply, Seen::Events].map(|seen| move |numbers: &[u64]| Outcome::Done(seen(numbers.to_vec())));
     let rows = |rows: &[(u64, u64)]| Outcome::Done(Seen::Rows(rows.to_vec()));
     let steps = [
-        (turn(1, &[Step::Push, Step::Insert(5)]), reply(&[0, 0, 1, 1, 1])),
+        (Ask::Open(with_steps(1, &[Step::Push, Step::Insert(5)])), reply(&[0, 0, 1, 1, 1])),
         (
             turn(2, &[Step::Push, Step::Insert(6), Step::ToggleLabel(3), Step::Get(5)]),
             reply(&[1, 1, 1, 1, 2, 2]),
@@ -31,6 +32,11 @@ fn history() -> Vec<Op> {
         (Ask::Consume("flaky"), events(&[1])),
         (Ask::Consume("flaky"), events(&[1, 2, 3])),
         (Ask::Audit, events(&[1, 2, 3])),
+        (Ask::Open(with_steps(5, &[])), Outcome::Done(Seen::Exists(true))),
+        (turn(6, &[]), Outcome::Refused),
+        (Ask::IndexWithStates, rows(&[(3, 3), (12, 3)])),
+        (Ask::State, rows(&[(0, 3)])),
+        (Ask::CountOfMap, Outcome::Done(Seen::Count(2))),
     ];
     let operation = |(position, (ask, outcome)): (u64, _)| {
         let mut operation = Operation::begun(ask, 2 * position);
@@ -44,7 +50,7 @@ fn history() -> Vec<Op> {
 
 #[test]
 fn the_checker_of_collections_finds_each_broken_promise() {
-    use Seen::{End, Entry, Events, Gap, Reply, Rows};
+    use Seen::{Count, End, Entry, Events, Exists, Gap, Reply, Rows};
 
     assert_eq!(Shelves::check(&history()), Ok(()));
     for (index, seen, rule, fault) in [
@@ -72,9 +78,30 @@ fn the_checker_of_collections_finds_each_broken_promise() {
         (16, Events(vec![1, 2, 2, 3]), "stray event", "the stream has an event twice"),
         (16, Events(vec![2, 1, 3]), "turns out of order", "the stream is out of order"),
         (16, Events(vec![1, 2, 3, 4]), "failed turn took effect", "a refused turn has an event"),
+        (16, Events(vec![1, 2, 3, 5]), "failed turn took effect", "a rejected constructor has an event"),
+        (18, Exists(false), "wrong rejection", "a key that exists is not found"),
+        (19, Rows(vec![(3, 1), (12, 3)]), "wrong state", "a state is older than its entry"),
+        (19, Rows(vec![(12, 3)]), "wrong state", "an entry is missing"),
+        (20, Rows(vec![]), "wrong scan", "a key is missing"),
+        (20, Rows(vec![(0, 1)]), "wrong scan", "a state is stale"),
+        (21, Count(1), "wrong count", "a row is not counted"),
+        (21, Count(3), "wrong count", "a row is counted twice"),
     ] {
         let mut operations = history();
         operations[index].outcome = Outcome::Done(seen);
         assert_eq!(Shelves::check(&operations).map_err(|violation| violation.rule), Err(rule), "{fault}");
+    }
+}
+
+#[test]
+fn the_checker_of_collections_finds_a_key_that_was_not_created_or_was_created_twice() {
+    for index in [0, 1] {
+        let mut operations = history();
+        operations[index].input = match operations[index].input.clone() {
+            Ask::Open(turn) => Ask::Turn(turn),
+            Ask::Turn(turn) => Ask::Open(turn),
+            other => panic!("{other:?} is no turn"),
+        };
+        assert_eq!(Shelves::check(&operations).map_err(|violation| violation.rule), Err("wrong creation"));
     }
 }

@@ -144,6 +144,7 @@ fn seeds_that_have_failed_pass() {
         (changes::STORY, 1_001_451), // a prepared turn commits after its key should have expired
         (collections::STORY, 993), // a reader meets a leader without a quorum
         (collections::STORY, 2_843), // a leader wants a voter on a node that has already drained
+        (migration::STORY, 995),  // a second migration follows the build that has dropped an alias
         (transactions::STORY, 1_293), // the clocks leap twice before a reminder has run
         (transactions::STORY, 9_284), // two nodes leave while the others are down
         (workers::STORY, 999_017), // a paused worker is shut down
