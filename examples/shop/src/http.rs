@@ -20,8 +20,8 @@ pub fn routes(node: Node) -> Router {
         .route("/orders/{id}", get(show).put(place))
         .route("/orders/{id}/shipped", post(ship))
         .route("/waiting", get(waiting))
-        .route("/products/{name}", get(product).post(restock))
-        .route("/customers/{name}", get(balance).post(top_up))
+        .route("/products/{name}", get(product).put(add_product).post(restock))
+        .route("/customers/{name}", get(balance).put(add_customer).post(top_up))
         .route("/customers/{name}/history", get(history))
         .with_state(node)
 }
@@ -34,7 +34,10 @@ async fn place(State(node): State<Node>, Path(id): Path<String>, Json(cart): Jso
     match read(&node, &id).await? {
         Some(order) if order.cart != cart => return Err(workflow::Error::InputDiffers.into()),
         Some(_) => {}
-        None => _ = node.get(ORDERS).key(&id).start(&cart).await?,
+        None => {
+            node.get(CUSTOMERS).key(&cart.customer).balance().await?; // 404 for an unknown customer
+            node.get(ORDERS).key(&id).start(&cart).await?;
+        }
     }
     wait_for(&node, &id, |status| status != Status::Paying).await
 }
@@ -62,6 +65,15 @@ async fn product(State(node): State<Node>, Path(name): Path<String>) -> Reply<Pr
     Ok(Json(node.get(PRODUCTS).key(name).show().await?))
 }
 
+async fn add_product(
+    State(node): State<Node>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+    Json(Supply { count, cents }): Json<Supply>,
+) -> Result<(), Rejection> {
+    once(node.get(PRODUCTS).key(name).create(count.into(), cents.into()), &headers).await
+}
+
 async fn restock(
     State(node): State<Node>,
     Path(name): Path<String>,
@@ -74,6 +86,15 @@ async fn restock(
 
 async fn balance(State(node): State<Node>, Path(name): Path<String>) -> Reply<u64> {
     Ok(Json(node.get(CUSTOMERS).key(name).balance().await?))
+}
+
+async fn add_customer(
+    State(node): State<Node>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+    Json(cents): Json<u32>,
+) -> Result<(), Rejection> {
+    once(node.get(CUSTOMERS).key(name).create(cents.into()), &headers).await
 }
 
 async fn top_up(
@@ -177,6 +198,8 @@ impl From<durable::Error> for Rejection {
     fn from(error: durable::Error) -> Self {
         let status = match error {
             durable::Error::Invalid { .. } | durable::Error::IdempotencyKeyReused => StatusCode::BAD_REQUEST,
+            durable::Error::NotFound { .. } => StatusCode::NOT_FOUND,
+            durable::Error::AlreadyExists { .. } => StatusCode::CONFLICT,
             _ if error.executed() == Executed::No => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::GATEWAY_TIMEOUT,
         };

@@ -6,7 +6,7 @@ use clusterluck::host;
 
 use crate::shop::{BOOKED, CHANGES};
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize, Wire)]
+#[derive(Debug, Clone, Serialize, Deserialize, Wire)]
 pub struct Product {
     pub stock: u64,
     pub cents: u64,
@@ -14,6 +14,11 @@ pub struct Product {
 
 #[clusterluck::server]
 impl Product {
+    #[create]
+    pub async fn create(stock: u64, cents: u64) -> Self {
+        Self { stock, cents }
+    }
+
     pub async fn restock(&mut self, count: u64, cents: Option<u64>) {
         self.stock += count;
         self.cents = cents.unwrap_or(self.cents);
@@ -30,7 +35,7 @@ impl Product {
     }
 }
 
-#[derive(Default, Serialize, Deserialize, Wire)]
+#[derive(Serialize, Deserialize, Wire)]
 pub struct Customer {
     cents: u64,
     pub history: Log<Purchase>,
@@ -42,6 +47,11 @@ pub type Purchase = (String, u64, SystemTime);
 
 #[clusterluck::server]
 impl Customer {
+    #[create]
+    pub async fn create(cents: u64) -> Self {
+        Self { cents, history: Log::default(), refunds: Log::default() }
+    }
+
     pub async fn top_up(&mut self, cents: u64) {
         self.cents += cents;
     }
@@ -80,6 +90,7 @@ pub struct Order {
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum Status {
+    NoSuchProduct,
     SoldOut,
     Repriced,
     NoFunds,

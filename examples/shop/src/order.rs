@@ -24,7 +24,12 @@ pub async fn order(wf: Workflow, cart: Cart) -> Result<(), Failure> {
 async fn check_out(wf: &Workflow, cart: Cart) -> Result<Order, Failure> {
     let products = wf.get(PRODUCTS);
     let shows = Vec::from_iter(cart.lines.keys().map(|name| products.key(name).show()));
-    let prices = wf.atomically("prices", shows).await??;
+    let prices = match wf.atomically("prices", shows).await {
+        Err(failure) if failure.is_not_found() => {
+            return decline(wf, Order { status: Status::NoSuchProduct, cents: 0, cart }).await;
+        }
+        prices => prices??,
+    };
 
     let mut takes = Vec::new();
     let mut cents = 0;
@@ -40,8 +45,12 @@ async fn check_out(wf: &Workflow, cart: Cart) -> Result<Order, Failure> {
         (Some(Err(status)), _) => status, // of a product
         _ => Status::NoFunds,
     };
-    book(wf, "decline", &order, status).await?;
-    Err(format!("the order was declined: {status:?}").into())
+    decline(wf, Order { status, ..order }).await
+}
+
+async fn decline(wf: &Workflow, order: Order) -> Result<Order, Failure> {
+    book(wf, "decline", &order, order.status).await?;
+    Err(format!("the order was declined: {:?}", order.status).into())
 }
 
 async fn fulfil(wf: &Workflow, order: &Order) -> Result<(), Failure> {

@@ -74,6 +74,7 @@ fn a_direct_take_at_an_old_price_leaves_the_stock() {
 /// Orders a new product, which is stocked a moment later. Every other order is then cancelled.
 async fn race(node: Arc<Node>, delay_ms: u32) -> sim::Result<Order> {
     let id = format!("new{delay_ms}");
+    node.get(PRODUCTS).key(&id).create(0, 1).await?;
     let run = node.get(ORDERS).key(&id);
     run.start(&Cart { customer: "ada".into(), lines: [(id.clone(), 1)].into() }).await?;
     tokio::time::sleep(delay_ms / 2 * SECOND / 1_000).await;
@@ -107,10 +108,10 @@ where
 
 async fn supply(node: Arc<Node>) -> sim::Result {
     for (name, count) in STOCK {
-        node.get(PRODUCTS).key(name).restock(count, Some(100)).timeout(30 * SECOND).await?;
+        node.get(PRODUCTS).key(name).create(count, 100).timeout(30 * SECOND).await?;
     }
     for (name, cents) in WALLETS {
-        node.get(CUSTOMERS).key(name).top_up(cents).timeout(30 * SECOND).await?;
+        node.get(CUSTOMERS).key(name).create(cents).timeout(30 * SECOND).await?;
     }
     Ok(())
 }
@@ -193,7 +194,9 @@ async fn audit(node: Arc<Node>, provider: Provider, world: World, is_over: bool)
 /// What the provider has executed for an order, each once, and what was exported.
 fn expected(id: &str, status: Status) -> (&'static str, Vec<Status>) {
     match (status, id) {
-        (Status::SoldOut | Status::Repriced | Status::NoFunds, _) => ("", vec![status]),
+        (Status::NoSuchProduct | Status::SoldOut | Status::Repriced | Status::NoFunds, _) => {
+            ("", vec![status])
+        }
         (Status::Paying, _) => ("charge", vec![status]),
         (Status::Waiting, _) => ("charge", vec![Status::Paying, status]),
         (Status::Shipped, _) => ("charge email", vec![Status::Paying, Status::Waiting, status]),

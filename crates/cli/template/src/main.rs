@@ -28,7 +28,7 @@ fn app() -> App {
 fn routes(node: &Node, token: Token) -> anyhow::Result<Router> {
     let api = node
         .http()
-        .methods(PRODUCTS, ["restock", "stock"])
+        .methods(PRODUCTS, ["create", "restock", "stock"])
         .workflow(ORDERS)
         .signal(ORDERS, PAID)
         .security(Scheme::Bearer)

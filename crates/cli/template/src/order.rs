@@ -20,6 +20,7 @@ pub struct Order {
 #[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub enum Outcome {
     Shipped,
+    NoSuchProduct,
     SoldOut,
     Unpaid,
 }
@@ -27,8 +28,11 @@ pub enum Outcome {
 /// Put I/O, clocks, random numbers and logging into steps. The code between them runs many times.
 pub async fn fulfil(wf: Workflow, order: Order) -> Result<Outcome, Failure> {
     let product = wf.get(PRODUCTS).key(&order.product);
-    if !wf.call("reserve", product.take(order.count)).await? {
-        return Ok(Outcome::SoldOut);
+    match wf.call("reserve", product.take(order.count)).await {
+        Ok(true) => {}
+        Ok(false) => return Ok(Outcome::SoldOut),
+        Err(failure) if failure.is_not_found() => return Ok(Outcome::NoSuchProduct),
+        Err(failure) => return Err(failure),
     }
 
     let payment = wf.timeout("deadline", TIME_TO_PAY, wf.receive(PAID));

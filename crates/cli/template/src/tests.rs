@@ -20,7 +20,10 @@ fn two_teas() -> Order {
 #[tokio::test]
 async fn an_unpaid_order_returns_its_items() -> anyhow::Result<()> {
     let test = app().test().start().await?;
-    tea(&test).restock(10).await?;
+    let early = test.get(ORDERS).key("16").execute(&two_teas()).await?;
+    assert_eq!(early, Outcome::NoSuchProduct);
+
+    tea(&test).create(10).await?;
     let run = test.get(ORDERS).key("17");
     run.start(&two_teas()).await?;
 
@@ -39,8 +42,8 @@ fn each_order_takes_its_items_once() {
     sim::run(0..2, |world| async move {
         let start = |builder| async { Ok(app().shards(2).start(builder).await?) };
         let nodes = world.start(3, start).await?;
-        let restock = nodes.on("n1", |node| tea(&node).restock(30).into_future());
-        restock.await??;
+        let create = nodes.on("n1", |node| tea(&node).create(30).into_future());
+        create.await??;
 
         let orders = nodes.on("n1", |node| async move {
             for id in 0..10 {

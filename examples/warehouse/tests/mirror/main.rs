@@ -67,7 +67,7 @@ async fn book_earlier_purchases(folder: &Path) -> Result<()> {
 
 /// The provider declines order 13.
 async fn sell_tea_and_refund_one_order(node: &Node) -> Result<()> {
-    node.get(PRODUCTS).key("tea").restock(10, Some(450)).await?;
+    node.get(PRODUCTS).key("tea").create(10, 450).await?;
     node.get(CUSTOMERS).key("ada").top_up(5_000).await?;
     let cart = Cart { customer: "ada".into(), lines: [("tea".into(), 2)].into() };
     let orders = node.get(ORDERS);

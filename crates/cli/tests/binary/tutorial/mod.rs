@@ -67,7 +67,7 @@ fn an_order_of_the_shop_survives_a_kill_and_a_deploy() {
         Shell("export no_proxy=127.0.0.1"),
         Shell(&first),
         Script("tutorial", "cargo build -p shop\n"),
-        Block("tutorial", "$ curl -s 127."),
+        Block("tutorial", "$ curl -s -X PUT 127."),
         Shell("until grep -q 'calling the provider.*attempt.*2' target/shop/*.log; do sleep 0.05; done"),
         Shell(&second),
         Script("tutorial", "cargo build -p shop # again"),
@@ -81,11 +81,19 @@ fn an_order_of_the_shop_survives_a_kill_and_a_deploy() {
     tokio::runtime::Runtime::new().unwrap().block_on(assert_transcripts("the tutorial's shop", &steps));
 }
 
-/// A product without a price, another cart for a known order, the shipment of an unknown and of a terminated order, an empty cart,
+/// A product without a price, unknown products and customers, another cart for a known order, the shipment of an unknown and of a terminated order, an empty cart,
 /// a repeated payment, and the lists.
 const MISTAKES_IN_THE_SHOP: &str = r#"$ status() { curl -s -o /dev/null -w '%{http_code}\n' "$@"; }
 $ status $shop/products/jam --json '{"count": 1}'
 422
+$ status $shop/products/jam --json '{"count": 1, "cents": 1}'
+404
+$ status -X PUT $shop/products/tea --json '{"count": 1, "cents": 1}'
+409
+$ status -X PUT $shop/orders/20 --json '{"customer": "eve", "lines": {"tea": 1}}'
+404
+$ curl -s -X PUT $shop/orders/20 --json '{"customer": "ada", "lines": {"jam": 1}}'
+{"status":"NoSuchProduct","cents":0,"cart":{"customer":"ada","lines":{"jam":1}}}
 $ status -X PUT $shop/orders/17 --json '{"customer": "ada", "lines": {"tea": 1}}'
 409
 $ status -X POST $shop/orders/18/shipped
@@ -96,7 +104,7 @@ $ clusterluck workflow terminate orders 18 >/dev/null; status -X POST $shop/orde
 409
 $ status -X PUT $shop/orders/19 --json '{"customer": "ada", "lines": {}}'
 400
-$ for try in 1 2; do curl -s $shop/customers/bob --json 500 -H 'Idempotency-Key: gift'; done; curl -s $shop/customers/bob
+$ for try in 1 2; do curl -s -X PUT $shop/customers/bob --json 500 -H 'Idempotency-Key: gift'; done; curl -s $shop/customers/bob
 500
 $ curl -s $shop/customers/ada/history | grep -o '"order":"[0-9]*"'
 "order":"18"
