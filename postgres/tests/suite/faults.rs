@@ -30,7 +30,7 @@ async fn doctor_names_each_fault_with_the_error_of_postgresql_and_the_mirrors_ca
     other.postgres.crash()?;
     site.postgres.query(
         "ALTER TABLE _rejecting_rows ADD CONSTRAINT polite CHECK (name <> 'private');
-         CREATE FUNCTION dawdle() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1000); RETURN NEW; END';
+         CREATE FUNCTION dawdle() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep_until(''infinity''); RETURN NEW; END';
          CREATE TRIGGER dawdle BEFORE INSERT ON _slow_rows FOR EACH ROW EXECUTE FUNCTION dawdle()",
     )?;
     let (locker, connection) = tokio_postgres::connect(&site.postgres.url("postgres"), NoTls).await?;
