@@ -64,6 +64,7 @@ page!(signals, "/pages/signals.md");
 page!(sizing, "/pages/sizing.md");
 page!(state, "/pages/state.md");
 page!(tables, "/pages/tables.md");
+page!(tables_to_keys, "/pages/tables-to-keys.md");
 page!(testing, "/pages/testing.md");
 page!(three_machines, "/pages/three-machines.md");
 page!(transactions, "/pages/transactions.md");
