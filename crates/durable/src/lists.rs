@@ -117,16 +117,18 @@ async fn entries_with_states(
         (state, Ok(entries)) => (state.gate.read(ordered::under(&entries.prefix, span), limit), entries),
         (_, Err(reply)) => return Ok(Err(reply)),
     };
+    let files = reading.files();
     let Page { rows: entries, next } = without_prefix(reading.page().await?, &prefix);
     let owner =
         |(entry, _): &(Bytes, Bytes)| Key::new(kind, str::from_utf8(ordered::rest(entry)?).ok()?).ok();
     let owners: Vec<Key> = leader.term.health.parsed(entries.iter().map(owner).collect())?;
     let lookups = match leader.lock_with(locate).await? {
         (state, Ok(now)) if now.prefix == prefix => {
-            let rows = entries.iter().zip(&owners);
-            let rows =
-                rows.flat_map(|((entry, _), key)| [ordered::joined(&prefix, entry), state_row(key.as_str())]);
-            rows.map(|row| state.gate.look_up(row)).collect()
+            let pair = |((entry, value), key): (&(Bytes, Bytes), &Key)| {
+                let entry = state.gate.look_up(ordered::joined(&prefix, entry));
+                [entry.found_in(&files, value.clone()), state.gate.look_up(state_row(key.as_str()))]
+            };
+            entries.iter().zip(&owners).flat_map(pair).collect()
         }
         _ => return Ok(Err(Reply::retry("the index is being built again"))),
     };

@@ -58,7 +58,7 @@ pub use archive::{
     Verified,
 };
 pub use clock::{Clock, Time};
-pub use disk::{Broken, Health, Loader, Lookup, NotFounded, Reading, Restoring, Unread, found};
+pub use disk::{Broken, Files, Health, Loader, Lookup, NotFounded, Reading, Restoring, Unread, found};
 pub use error::{Error, FactorError, OpenError, SplitError};
 pub use fixed::FixedMembers;
 pub use format::{

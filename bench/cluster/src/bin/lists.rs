@@ -100,7 +100,7 @@ impl Bench {
         load(false).await?; // loads the servers, and fills the caches
         let (with_states, with_calls) = (load(true).await?, load(false).await?);
         println!(
-            "a page {name}: {with_states:.0?} of CPU with states; {with_calls:.0?} with {PAGE} calls ({:.2} ×)",
+            "a page {name}: {with_states:.2?} of CPU with states; {with_calls:.2?} with {PAGE} calls ({:.2} ×)",
             with_states.div_duration_f64(with_calls)
         );
         Ok(())

@@ -157,8 +157,16 @@ impl RowReader {
 
     /// Reads a page of each shard that has none, from all at once.
     async fn fetch(&mut self, table: &Table, wanted: usize) -> Result<(), Error> {
-        // Twice its share, so that one page of each shard is usually enough.
-        let share = wanted.min((wanted.saturating_mul(2) / self.shards.shards()).saturating_add(4));
+        // More than its share, so that one page of each shard is usually enough.
+        let share = match table {
+            // Each state is a lookup, so it adds only two standard deviations.
+            Table::IndexWithStates { .. } => {
+                let mean = wanted.div_ceil(self.shards.shards());
+                mean.saturating_add(2 * mean.isqrt())
+            }
+            _ => (wanted.saturating_mul(2) / self.shards.shards()).saturating_add(4),
+        };
+        let share = share.min(wanted);
         let page = |rest: &Span, pages: u32| {
             let limit = u32::try_from(share.saturating_mul(1 << pages.min(8))).unwrap_or(u32::MAX);
             Operation::Page { table: table.clone(), span: rest.clone(), limit }

@@ -119,6 +119,16 @@ impl Lookup {
         Self { beside: rows, ..self }
     }
 
+    /// For a row that an earlier reading of `files` has found with this value. It needs no disk unless a checkpoint or merge has followed.
+    pub fn found_in(self, files: &Files, value: Bytes) -> Self {
+        match &self.place {
+            Place::Disk(source, _) if Arc::ptr_eq(&source.table, &files.0) => {
+                Self { place: Place::Memory(Some(value)), ..self }
+            }
+            _ => self,
+        }
+    }
+
     /// Reads the row's value, away from the runtime's workers.
     ///
     /// # Errors
@@ -192,7 +202,22 @@ pub struct Reading {
     filter: Option<Filter>,
 }
 
+/// The files of a replica at one moment. While they stay the same, each change of a row is in memory.
+pub struct Files(Table);
+
+impl fmt::Debug for Files {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Files").finish_non_exhaustive()
+    }
+}
+
 impl Reading {
+    /// The files that it reads.
+    #[must_use]
+    pub fn files(&self) -> Files {
+        Files(Arc::clone(&self.table))
+    }
+
     pub(crate) fn filtered(self, filter: Option<&Filter>) -> Self {
         Self { filter: filter.cloned(), ..self }
     }
