@@ -3,7 +3,8 @@
 use clusterluck::sim::{Fault, Faults, SECOND, Summary};
 use stories::harness::{SPLITTING_SEED, Stage, Story, app, open};
 use stories::{
-    archive, bank, changes, collections, migration, operations, transactions, upkeep, workers, workflows,
+    archive, bank, changes, collections, fleet, migration, operations, transactions, upkeep, workers,
+    workflows,
 };
 
 /// A failure is not minimised, which would take minutes. The program `world` does that.
@@ -144,6 +145,7 @@ fn seeds_that_have_failed_pass() {
         (changes::STORY, 1_001_451), // a prepared turn commits after its key should have expired
         (collections::STORY, 993), // a reader meets a leader without a quorum
         (collections::STORY, 2_843), // a leader wants a voter on a node that has already drained
+        (fleet::STORY, 270),      // a lost worker comes back while its run asks for another
         (migration::STORY, 995),  // a second migration follows the build that has dropped an alias
         (transactions::STORY, 1_293), // the clocks leap twice before a reminder has run
         (transactions::STORY, 9_284), // two nodes leave while the others are down
