@@ -180,7 +180,7 @@ async fn rows_of_all_keys(
     let Some((name, row)) = ordered::text_key_from(&span.from) else { return Ok(Ok(Listed::default())) };
     let from = ScanPosition { name: name.into(), row: Bytes::copy_from_slice(row) };
     let (subject, until) = (Subject { kind, field: Some(field) }, first_name_from(&span.until));
-    let (events, next) = scan::page(leader, subject, (&from, until.as_deref()), (0, limit)).await?;
+    let (events, next) = scan::page(leader, subject, (&from, until.as_deref()), (0, limit), true).await?;
     let next = next.map(|next| ordered::text_key(&next.name, &next.row));
     let mut listed = Listed { next, ..Listed::default() };
     for event in events {

@@ -38,7 +38,8 @@ pub(crate) async fn next_delivery(
     let stage = match stage {
         ScanStage::Scanning(from) => {
             let next: Option<ScanPosition>;
-            (delivery.events, next) = scan::page(leader, subject, (&from, None), (version, limit)).await?;
+            (delivery.events, next) =
+                scan::page(leader, subject, (&from, None), (version, limit), false).await?;
             next.map_or(ScanStage::Scanned, ScanStage::Scanning)
         }
         ScanStage::Complete => {

@@ -119,7 +119,8 @@ async fn page(
     let _place = leader.running_reads.acquire().await;
     leader.room().await;
     let version = raise(leader, name, floor);
-    let (mut events, next) = scan::page(leader, subject, (from, None), (version, BATCH_EVENTS.get())).await?;
+    let (mut events, next) =
+        scan::page(leader, subject, (from, None), (version, BATCH_EVENTS.get()), false).await?;
     scan::upgrade(leader, subject, &mut events);
     let upgraded = scan::upgrade_foreign(leader, subject.kind, &mut events);
     let reply = match tokio::time::timeout(responder.remaining(), upgraded).await {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use genserver::Tagged;
 use shards::rows::{BATCH_BYTES_MAX, Span};
-use shards::{Broken, encode};
+use shards::{Broken, Lookup, encode};
 use values::cbor::Form;
 
 use super::rows_of;
@@ -20,17 +20,20 @@ use crate::leader::Leader;
 /// The next states or rows, and where to continue. They may not be committed yet.
 ///
 /// `version` is the feed's from before this call. So whatever changes during it also gets an event with a higher one.
-/// `until` is the first name of a key that is left out.
+/// `until` is the first name of a key that is left out. A query gets no such events, so its page ends before a collection that was
+/// replaced while its rows were read.
 pub(crate) async fn page(
     leader: &Leader,
     subject: Subject<'_>,
     (from, until): (&ScanPosition, Option<&[u8]>),
     (version, limit): (u64, usize),
+    is_query: bool,
 ) -> Result<(Vec<StoredEvent>, Option<ScanPosition>), Broken> {
     let prefix = state_row(&format!("{}/", subject.kind));
     let until = until.map_or_else(|| rows::end_of(&prefix), |name| ordered::joined(&prefix, name));
     let span = Span::new(ordered::joined(&prefix, &from.name), until);
     let reading = leader.state().gate.read(span, limit);
+    let files = reading.files();
     let states = reading.page().await?;
     let position = |state: &Bytes, row| ScanPosition { name: state.slice(prefix.len()..), row };
     let (mut events, mut bytes) = (Vec::new(), 0);
@@ -60,6 +63,19 @@ pub(crate) async fn page(
         }
         let reading = leader.state().gate.read(span, limit - events.len());
         let page = rows::without_prefix(reading.page().await?, &before_keys);
+        if is_query {
+            let lookup = leader.state().gate.look_up(state.clone()).found_in(&files, value.clone());
+            let now = Lookup::all(vec![lookup], usize::MAX).await?.pop().flatten();
+            let is_in_place = |now: Bytes| {
+                let header =
+                    header_in(&now, field).or_else(|| renamed_header(leader, subject.kind, &now, field));
+                header.is_some_and(|header| rows_of(&key, header, ordered::all()).1 == before_keys)
+            };
+            if !now.is_some_and(is_in_place) {
+                let row = if key.name().as_bytes() == from.name { from.row.clone() } else { Bytes::new() };
+                return Ok((events, Some(position(&state, row))));
+            }
+        }
         for (row, value) in page.rows {
             bytes += row.len() + value.len();
             events.push(StoredChange::Set { row, value }.event(&key, version));

@@ -144,6 +144,7 @@ fn seeds_that_have_failed_pass() {
         (bank::STORY, 1_001_010), // a flipped bit in the header of `state.redb` hides its last commit
         (changes::STORY, 1_001_451), // a prepared turn commits after its key should have expired
         (collections::STORY, 993), // a reader meets a leader without a quorum
+        (collections::STORY, 1_054), // a map is cleared and filled while a scan reads it
         (collections::STORY, 2_843), // a leader wants a voter on a node that has already drained
         (fleet::STORY, 270),      // a lost worker comes back while its run asks for another
         (migration::STORY, 995),  // a second migration follows the build that has dropped an alias
