@@ -109,13 +109,26 @@ impl Target {
         kind: Option<&str>,
         input: &T,
     ) -> Result<Self, Error> {
-        // Only its type tells a tuple from a set.
-        let is_tuple = type_name::<T>().trim_start_matches('&').starts_with('(');
-        Ok(Self::of_input(policy, kind, &Payload::unlimited(input, Form::Readable)?, is_tuple))
+        Ok(Self::of_input(policy, kind, &Payload::unlimited(input, Form::Readable)?, is_tuple::<T>()))
+    }
+
+    /// Like [`input`](Self::input), for the input of a task, which is `encoded` already.
+    pub(crate) fn task_input<T: Serialize>(
+        policy: Policy,
+        task: &str,
+        input: &T,
+        encoded: &Payload,
+    ) -> Result<Self, Error> {
+        match encoded.form() {
+            _ if encoded.is_large() => Self::large_input(policy, task, encoded),
+            Form::Readable => Ok(Self::of_input(policy, Some(task), encoded, is_tuple::<T>())),
+            // It may have a readable form that does not read back, or is too large.
+            Form::Compact => Self::input(policy, Some(task), input),
+        }
     }
 
     /// Like [`input`](Self::input), for the input of a task that is stored in parts.
-    pub(crate) fn large_input(policy: Policy, task: &str, input: &Payload) -> Result<Self, Error> {
+    fn large_input(policy: Policy, task: &str, input: &Payload) -> Result<Self, Error> {
         let outline: Outline = input.decode()?;
         let target = match policy.hashes_trees {
             true => Self::input(policy, Some(task), &outline.0)?,
@@ -283,6 +296,11 @@ impl Parts {
     }
 }
 
+/// Only its type tells a tuple from a set.
+fn is_tuple<T: ?Sized>() -> bool {
+    type_name::<T>().trim_start_matches('&').starts_with('(')
+}
+
 /// The encoder has sorted the message's hash maps and hash sets, but for flattened ones, which only a body with field names can have.
 fn digest_of_message(policy: Policy, message: &Tagged) -> u64 {
     match values::body::in_body(&message.body) {
@@ -325,16 +343,16 @@ fn beginning(value: &Tree) -> String {
 
 /// It changes if a value moves to another element, and not if elements move. An empty list counts as absent, as it does in [`Parts`].
 fn grouping(path: u64, value: &Tree) -> u64 {
-    let mut inner: Vec<_> = match value {
-        Tree::List(items) => items.iter().map(|item| grouping(path, item)).collect(),
+    let add =
+        |(count, sum): (usize, u64), hash: u64| (count + usize::from(hash != 0), sum.wrapping_add(hash));
+    let (count, sum) = match value {
+        Tree::List(items) => items.iter().map(|item| grouping(path, item)).fold((0, 0), add),
         Tree::Map(fields) => {
-            fields.iter().map(|(name, field)| grouping(tree::hash(name, path), field)).collect()
+            fields.iter().map(|(name, field)| grouping(tree::hash(name, path), field)).fold((0, 0), add)
         }
         leaf => return tree::hash(leaf, path),
     };
-    inner.retain(|hash| *hash != 0);
-    let sum = inner.iter().copied().fold(0, u64::wrapping_add);
-    if inner.len() > 1 { xxh3_64(&sum.to_le_bytes()) } else { sum }
+    if count > 1 { xxh3_64(&sum.to_le_bytes()) } else { sum }
 }
 
 /// It changes if any value moves.
@@ -455,6 +473,32 @@ mod tests {
             assert!((0..15).all(|changed| mismatch(fields, changed).is_some()), "{fields}");
             assert_ne!(mismatch(fields, -1), Some(Mismatch::Target), "{fields}");
         }
+    }
+
+    #[test]
+    fn the_target_of_a_task_does_not_depend_on_the_encoding_that_is_sent() {
+        fn check<T: Serialize>(input: &T) {
+            for form in [Form::Readable, Form::Compact] {
+                let plain = Payload::of_parts(&[values::cbor::encode_sorted(input, form).unwrap().into()]);
+                for encoded in [plain, Payload::unlimited(input, form).unwrap()] {
+                    for policy in [trees(), Policy::default()] {
+                        let expected = Target::input(policy, Some("task"), input).unwrap();
+                        assert_eq!(Target::task_input(policy, "task", input, &encoded).unwrap(), expected);
+                    }
+                }
+            }
+        }
+        #[derive(Serialize)]
+        #[serde(untagged)]
+        enum Host {
+            Address(std::net::IpAddr),
+            Name(String),
+        }
+        let address = std::net::IpAddr::from([10, 0, 0, 1]);
+        check(&address);
+        check(&(address, [1, 2], "ada"));
+        check(&[Host::Address(address), Host::Name("db".to_owned())]);
+        check(&json!({"to": "ada", "tags": [1, 2]}));
     }
 
     #[test]
