@@ -15,6 +15,7 @@ use crate::format::task::TASK_PREFIX;
 use crate::format::wire::KIND_PREFIX;
 pub use crate::function::mocks::{Mock, Mocks};
 use crate::queue::{AUDIT, QUEUE_PREFIX};
+pub use crate::replay::visits;
 use crate::server::AWAIT_MAX;
 
 /// Whether a reminder only repairs the effects of faults. A queue's audit would stop a skipping clock every five minutes.

@@ -148,7 +148,7 @@ impl Driver<'_> {
         if !is_passive {
             self.linger = None;
         }
-        let is_stalled = shared.replay.waiting().next().is_none();
+        let is_stalled = shared.replay.waiting_count() == 0;
         let is_idle = is_passive && self.has_lingered(&shared.replay, context);
         if is_idle && is_stalled {
             return Next::End(End::Paused(
@@ -168,7 +168,7 @@ impl Driver<'_> {
 
     /// A function stays in memory for longer the more it would have to replay. So a busy run does not take quadratic time.
     fn has_lingered(&mut self, replay: &Replay, context: &mut Context<'_>) -> bool {
-        let waiting = replay.waiting().count();
+        let waiting = replay.waiting_count();
         let time = match u32::try_from(replay.history().entries().len() + waiting).unwrap_or(u32::MAX) {
             _ if waiting == 0 => STALL,
             size if replay.awaits_message() => LINGER_FOR_MESSAGE.max(LINGER_PER_ENTRY * size),

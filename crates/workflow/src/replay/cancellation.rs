@@ -46,10 +46,8 @@ impl Replay {
         let later = self.history.entries().iter().enumerate().skip(self.cursor.frontier + 1);
         let later = later.filter(|(place, entry)| !self.history.is_displaced(Some(*place), entry.began_ms));
         let mut later = later.map(|(_, entry)| entry).take_while(|entry| !entry.is_cancellation());
-        let mut children =
-            self.pending.iter().filter(|(_, pending)| pending.child.is_some() && !pending.mark.is_accepted);
         later.any(|entry| {
             !entry.sort.is_arrival() && !entry.is_inserted && !self.history.is_reached(&entry.name, entry.nth)
-        }) || children.any(|(name, pending)| !self.history.is_reached(name, pending.nth))
+        }) || self.pending.has_unreached_child()
     }
 }

@@ -3,13 +3,14 @@
 use std::task::Waker;
 
 use super::difference::Difference;
+use super::index::is_audited;
 use super::rules::Rule;
-use super::wait::{Stage, Wait};
+use super::wait::{News, Stage, Wait};
+use super::waits::Key;
 use super::{Phase, Replay, Rest};
 use crate::format::failure::Failure;
 use crate::format::journal::Id;
 use crate::format::mark::Note;
-use crate::format::pending::Pending;
 
 impl Replay {
     /// The function is at rest. Wakes its new operations, or else the one whose result is first in the journal.
@@ -18,6 +19,9 @@ impl Replay {
             Phase::Stopped(end) => return Rest::Stopped(end.clone()),
             Phase::Deposed => return Rest::Held,
             Phase::Replaying | Phase::Overdue | Phase::Settled => {}
+        }
+        if is_audited(self.waits.len()) {
+            self.waits.audit(|wait| wait.news == News::of(&wait.id, &self.history, &self.pending));
         }
         if self.ask_new_operations() || self.maps.ask_next() || self.wake_streams() {
             return Rest::Woken;
@@ -30,7 +34,7 @@ impl Replay {
             return Rest::Woken;
         }
         // With no operation waiting, nothing could run.
-        if self.is_replaying() && self.waiting().next().is_some() {
+        if self.is_replaying() && self.waiting_count() > 0 {
             let mut difference = self.difference(None);
             self.guard.is_catching_up =
                 difference.take_if(|difference| difference.is_of_deploy() && self.awaits_added()).is_some();
@@ -70,17 +74,15 @@ impl Replay {
     /// Returns whether there is one. It also withdraws the offers that the function has not taken.
     pub(super) fn ask_new_operations(&mut self) -> bool {
         let mut is_any = false;
-        for wait in self.waits.values_mut() {
-            match wait.stage {
-                Stage::New => {
-                    wait.wake_as(Stage::Asked);
-                    is_any = true;
-                }
-                Stage::Asked => wait.stage = Stage::Shelved,
-                Stage::Done(_) if self.rules.keep(Rule::OneResultAtATime) => wait.stage = Stage::Unwatched,
-                _ => {}
+        self.waits.update_under(Key::Offered..=Key::Offered, |wait| match wait.stage {
+            Stage::New => {
+                wait.wake_as(Stage::Asked);
+                is_any = true;
             }
-        }
+            Stage::Asked => wait.stage = Stage::Shelved,
+            Stage::Done(_) if self.rules.keep(Rule::OneResultAtATime) => wait.stage = Stage::Unwatched,
+            _ => {}
+        });
         is_any
     }
 
@@ -91,8 +93,8 @@ impl Replay {
             return false;
         }
         let mut is_any = false;
-        for wait in self.waits.values_mut().filter(|wait| wait.is_in_stream && wait.is_open()) {
-            wait.wake_as(wait.stage);
+        for wait in self.waits.under(Key::InStream..=Key::InStream) {
+            wait.wake();
             is_any = true;
         }
         is_any
@@ -100,27 +102,28 @@ impl Replay {
 
     /// Returns whether an operation has a result.
     fn complete_first(&mut self) -> bool {
-        let is_ordered = self.rules.keep(Rule::JournalOrder);
         while self.end().is_none() {
-            let history = &self.history;
-            let with_results = self.waits.values_mut().filter(|wait| wait.is_open()).filter_map(|wait| {
-                let Id { name, nth, sort, .. } = &wait.id;
-                let signal = if sort.awaits_signal() { history.signal(name) } else { None };
-                Some((history.result(name, *nth).into_iter().chain(signal).min()?, wait))
-            });
-            let Some((place, wait)) = with_results.min_by_key(|(place, _)| is_ordered.then_some(*place))
-            else {
-                break;
-            };
-            match wait.type_mismatch(&history.entries()[place]).filter(|_| self.rules.keep(Rule::SetAside)) {
+            let Some(wait) = self.first_answered() else { break };
+            let place = wait.news.result.expect("it is answered");
+            let entry = &self.history.entries()[place];
+            match wait.type_mismatch(entry).filter(|_| self.rules.keep(Rule::SetAside)) {
                 Some(reason) => self.set_aside(place, &reason),
                 None => {
-                    wait.wake_as(Stage::Done(place));
+                    self.waits.update(&entry.name, |wait| wait.wake_as(Stage::Done(place)));
                     return true;
                 }
             }
         }
         false
+    }
+
+    /// The open operation whose result is first in the journal.
+    fn first_answered(&self) -> Option<&Wait> {
+        let mut answered = self.waits.under(Key::Answered(0)..=Key::Answered(usize::MAX));
+        match self.rules.keep(Rule::JournalOrder) {
+            true => answered.next(),
+            false => answered.min_by_key(|wait| &wait.id.name),
+        }
     }
 
     /// A signal does not fit its wait. If another build has read it and gone on, waiting for the next would repeat history.
@@ -129,7 +132,7 @@ impl Replay {
         if place > self.history.accepted() && self.has_unreached_after(place) {
             return self.enforce(&Difference::UnreadableSignal { name, reason: reason.to_owned() });
         }
-        self.history.remove_signal(place);
+        self.remove_signal(place);
         self.warn(format!("a signal `{name}` was set aside, because it {reason}"));
         self.add_note(
             Note::SetAside,
@@ -149,8 +152,11 @@ impl Replay {
         let (cancelled, mut wakers) = (self.to_cancel(), Vec::new());
         let is_cancelled = |wait: &Wait| cancelled.binary_search_by(|id| id.name.cmp(&wait.id.name)).is_ok();
         let is_catching_up = self.guard.is_catching_up && self.rules.keep(Rule::HoldBehindAdded);
-        for wait in self.waits.values_mut().filter(|wait| !is_cancelled(wait)) {
-            let is_parked = wait.is_parked(&self.pending);
+        self.waits.update_under(Key::Inherited..=Key::Gated(self.committed), |wait| {
+            if is_cancelled(wait) {
+                return;
+            }
+            let is_parked = wait.news.is_parked;
             wait.id.past.is_inherited &= !is_parked;
             let is_due = wait.stage == Stage::Undecided
                 && !is_parked
@@ -159,7 +165,7 @@ impl Replay {
                 wait.stage = Stage::Announcing;
                 self.announcements.push_back(wait.id.name.clone());
             } else if awaits_note {
-                continue;
+                return;
             } else if is_due {
                 let waits_for_commit =
                     self.rules.keep(Rule::CommitBeforeRun) && !wait.only_reports(&self.pending);
@@ -169,15 +175,13 @@ impl Replay {
                 wait.stage = Stage::Allowed;
                 wakers.extend(wait.waker.clone());
             }
-        }
+        });
         wakers
     }
 
     /// No operation begins while a child or an attempt is being cancelled, because it might compensate for what that has yet to do.
     fn awaits_cancelled(&self) -> bool {
-        let is_any = self.to_be_cancelled > 0
-            || self.has_stopping_attempts
-            || self.pending.values().any(Pending::is_cancelling);
+        let is_any = self.to_be_cancelled > 0 || self.has_stopping_attempts || self.pending.is_cancelling();
         is_any && self.rules.keep(Rule::ChildrenFirst)
     }
 
@@ -187,10 +191,11 @@ impl Replay {
         let is_passive = |wait: &Wait| match wait.stage {
             Stage::Undecided | Stage::Gated(_) if awaits_cancelled => true,
             Stage::Undecided if self.guard.is_catching_up && wait.needs_caught_up_run(&self.pending) => true,
-            Stage::Undecided => wait.is_parked(&self.pending),
+            Stage::Undecided => wait.news.is_parked,
             // An operation is still allowed at rest only if nobody polls it.
             stage => matches!(stage, Stage::Unwatched | Stage::Shelved | Stage::Allowed),
         };
-        self.is_settled() && !self.has_updates() && self.waits.values().all(is_passive)
+        let mut unparked = self.waits.under(Key::Offered..=Key::Gated(u64::MAX));
+        self.is_settled() && !self.has_updates() && unparked.all(is_passive)
     }
 }

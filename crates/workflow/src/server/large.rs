@@ -7,6 +7,7 @@ use durable::Log;
 use durable::seams::promises::TrustedLog;
 use serde::{Deserialize, Serialize};
 
+use super::operations::Operations;
 use crate::execution::report::Report;
 use crate::format::journal::Entry;
 use crate::format::payload::{PART_BYTES, Payload, STEP_BYTES_MAX};
@@ -87,7 +88,7 @@ impl Large {
     }
 
     /// Drops the inputs and outputs of all other tasks and attempts.
-    pub(super) fn retain_values_of(&mut self, pending: &BTreeMap<String, Pending>) {
+    pub(super) fn retain_values_of(&mut self, pending: &Operations) {
         if self.inputs.is_empty() && self.outputs.is_empty() {
             return;
         }

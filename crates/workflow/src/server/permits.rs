@@ -12,18 +12,19 @@ use crate::format::pending::State;
 use crate::format::ticket::Ticket;
 use crate::queue::{self, Grant, QUEUE_PREFIX, Release, Want};
 
-pub(super) fn tickets(server: &Server) -> impl Iterator<Item = &Ticket> {
-    server
-        .pending
-        .values()
-        .filter_map(|pending| pending.attempts.ticket.as_ref())
-        .chain(server.extras.stopping.tickets())
-        .chain(server.extras.admission.ticket())
+/// Those that belong to no pending operation.
+pub(super) fn other_tickets(server: &Server) -> impl Iterator<Item = &Ticket> {
+    server.extras.stopping.tickets().chain(server.extras.admission.ticket())
 }
 
-/// Releases those of the tickets from before a change that the run no longer has.
-pub(super) fn release_missing(server: &Server, before: Vec<Ticket>, cx: &mut Cx<Server>) {
-    let kept = BTreeSet::from_iter(tickets(server).map(|ticket| ticket.id));
+/// Releases the tickets that a change has removed. `others` are the [`other_tickets`] from before it.
+pub(super) fn release_missing(server: &mut Server, others: Vec<Ticket>, cx: &mut Cx<Server>) {
+    let before = Vec::from_iter(server.pending.take_earlier_tickets().chain(others));
+    if before.is_empty() {
+        return;
+    }
+    let kept = server.pending.touched_tickets().chain(other_tickets(server));
+    let kept = BTreeSet::from_iter(kept.map(|ticket| ticket.id));
     for ticket in before.into_iter().filter(|ticket| !kept.contains(&ticket.id)) {
         release(server, ticket, cx);
     }

@@ -22,7 +22,6 @@ mod generated;
 mod handover;
 mod lenient;
 mod many_runs;
-#[expect(dead_code, reason = "the tests of `durable` use the rest")]
 #[path = "../../../durable/tests/suite/node.rs"]
 mod node;
 #[path = "../../../durable/tests/suite/one_seed.rs"]
@@ -67,3 +66,4 @@ mod variants;
 mod versions;
 mod with_undo;
 mod withdrawals;
+mod work;

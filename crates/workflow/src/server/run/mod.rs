@@ -328,7 +328,7 @@ impl Server {
                 .pending
                 .extend(execution.lock().replay.waiting().map(|id| (id.name.clone(), Pending::new(id))));
         }
-        summary.pending.extend(self.pending.clone());
+        summary.pending.extend(self.pending.iter().map(|(name, pending)| (name.clone(), pending.clone())));
         Some(summary)
     }
 
