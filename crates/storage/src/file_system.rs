@@ -94,6 +94,12 @@ pub(crate) trait File: Send + Sync + Debug {
     /// Returns the number of bytes read, which is 0 only at the end of the file.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
+    /// Fills the buffer from the page cache, without waiting for the disk. Returns `false` if it cannot, whatever the reason.
+    fn read_cached_at(&self, offset: u64, buffer: &mut [u8]) -> bool;
+
+    /// Stops reads from updating the access time, if this disk has one and allows that.
+    fn keep_access_time(&self) {}
+
     fn write_all_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// Allocates the added space at once where the platform can. A full disk then fails here, and not in a later write.

@@ -80,10 +80,10 @@ impl ReadOnlyFile {
     ///
     /// [`FileError`]. Its source has the kind `NotFound` if the file does not exist.
     pub fn open(path: &Path) -> Result<Self, FileError> {
-        Ok(Self {
-            file: current().open(path, Open::Read).map_err(failed("open", path))?,
-            path: path.to_owned(),
-        })
+        let file = current().open(path, Open::Read).map_err(failed("open", path))?;
+        // Updating it is a write to the file system's journal, for which even a cached read would wait.
+        file.keep_access_time();
+        Ok(Self { file, path: path.to_owned() })
     }
 
     /// Its length in bytes.
@@ -105,6 +105,16 @@ impl ReadOnlyFile {
         let filled = fill(&*self.file, offset, &mut bytes).map_err(failed("read", &self.path))?;
         bytes.truncate(filled);
         Ok(bytes)
+    }
+
+    /// Reads exactly `len` bytes if the page cache has them all. It does not wait for the disk, but may start to read them ahead.
+    ///
+    /// `None` means that only [`read`](Self::read) can tell the bytes, the end of the file or the error. It is the only result on
+    /// other systems than Linux, and on file systems without `RWF_NOWAIT`.
+    #[must_use]
+    pub fn read_cached(&self, offset: u64, len: usize) -> Option<Vec<u8>> {
+        let mut bytes = vec![0; len];
+        self.file.read_cached_at(offset, &mut bytes).then_some(bytes)
     }
 
     /// Drops the file from the page cache where the platform can, so that later reads show what is on the disk.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use storage::sim::{Damage, Place, SyncMode};
+use storage::sim::{Damage, PageCache, Place, SyncMode};
 
 use super::state::{Condition, Cut, Phase, Shape, State};
 use super::timeline::Kind;
@@ -179,7 +179,7 @@ impl World {
     }
 
     /// Stalls the disk until it is [repaired](Self::repair_disk). All [blocking](netkernel::host::blocking) work of the machine waits,
-    /// also after a restart. Its tasks, timers and connections continue.
+    /// also after a restart, and every read misses the page cache. Its tasks, timers and connections continue.
     #[track_caller]
     pub fn stall_disk(&self, name: &str) {
         self.with(name, State::stall_disk);
@@ -303,10 +303,12 @@ impl State {
     }
 
     pub(super) fn stall_disk(&mut self, machine: usize) {
+        self.machines[machine].disk.set_page_cache(PageCache::Cold);
         self.begin(machine, Condition::DiskStalled, "its disk stalls");
     }
 
     pub(super) fn release_disk(&mut self, machine: usize) {
+        self.machines[machine].disk.set_page_cache(PageCache::Seeded);
         self.repair(machine, Condition::DiskStalled, "its disk continues");
     }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::content::Change;
 use super::images::images;
+use super::page_cache::{Misses, PageCache, Reads};
 use super::random::{Random, Survival};
 use super::volume::{HandleId, MountId, Volume};
 use super::{Mount, Recording};
@@ -88,6 +89,8 @@ pub enum Event<'a> {
 pub(super) struct State {
     pub(super) volume: Volume,
     pub(super) random: Random,
+    pub(super) misses: Misses,
+    pub(super) reads: Reads,
     /// The mounts that are not cut off.
     mounts: BTreeSet<MountId>,
     last_mount: u64,
@@ -110,7 +113,7 @@ pub(super) struct State {
 type Observer = dyn Fn(&Event<'_>) + Send + Sync;
 
 impl Disk {
-    /// An empty disk without faults. The seed decides what power losses and failed syncs destroy.
+    /// An empty disk without faults. The seed decides what power losses and failed syncs destroy, and which reads miss the page cache.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self::with(Volume::default(), seed)
@@ -164,6 +167,11 @@ impl Disk {
         self.state().sync_mode = mode;
     }
 
+    /// Sets what all later cached reads find.
+    pub fn set_page_cache(&self, page_cache: PageCache) {
+        self.state().misses.page_cache = page_cache;
+    }
+
     /// Sets whether a locked file can be read only through the handle that has the lock, as on Windows and on SMB shares.
     pub fn set_mandatory_locks(&self, is_mandatory: bool) {
         self.state().has_mandatory_locks = is_mandatory;
@@ -199,6 +207,12 @@ impl Disk {
         self.state().steps
     }
 
+    /// The reads so far.
+    #[must_use]
+    pub fn reads(&self) -> Reads {
+        self.state().reads
+    }
+
     /// The total size of all files.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
@@ -230,6 +244,8 @@ impl Disk {
         Self(Arc::new(Mutex::new(State {
             volume,
             random: Random(seed),
+            misses: Misses::new(seed),
+            reads: Reads::default(),
             mounts: BTreeSet::new(),
             last_mount: 0,
             steps: 0,

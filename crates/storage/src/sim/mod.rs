@@ -31,6 +31,7 @@
 //! - After a failed sync, the file's unsynced writes stay readable, but any of them may never reach the disk. A later
 //!   successful sync does not write them. Linux behaves like this.
 //! - [Damage](Disk::damage) changes stored bytes, and reads return them without an error. It can also make a sector unreadable.
+//! - A [cached read](crate::ReadOnlyFile::read_cached) may miss the [page cache](PageCache), even if its bytes were just read.
 //!
 //! Only the root directory exists at first. Relative paths start there. There are no links and no permissions.
 
@@ -39,6 +40,7 @@ mod damage;
 mod disk;
 mod images;
 mod mount;
+mod page_cache;
 mod random;
 mod volume;
 
@@ -47,3 +49,4 @@ pub use disk::{Disk, Event, PowerLoss, SyncMode};
 pub use images::Recording;
 pub(crate) use mount::entered;
 pub use mount::{Entered, Mount};
+pub use page_cache::{PageCache, Reads};

@@ -130,17 +130,8 @@ struct SimulatedFile {
     path: PathBuf,
 }
 
-impl File for SimulatedFile {
-    fn len(&self) -> io::Result<u64> {
-        Ok(self.mount.access()?.volume.content(self.handle).bytes().len() as u64)
-    }
-
-    fn used_bytes(&self) -> io::Result<u64> {
-        Ok(self.mount.access()?.volume.content(self.handle).used_bytes() as u64)
-    }
-
-    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut state = self.mount.access()?;
+impl SimulatedFile {
+    fn copy(&self, state: &mut State, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         if state.has_mandatory_locks && state.volume.is_locked_by_another(self.handle) {
             return Err(ErrorKind::ResourceBusy.into());
         }
@@ -152,6 +143,30 @@ impl File for SimulatedFile {
         }
         buffer[..len].copy_from_slice(&rest[..len]);
         Ok(len)
+    }
+}
+
+impl File for SimulatedFile {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.mount.access()?.volume.content(self.handle).bytes().len() as u64)
+    }
+
+    fn used_bytes(&self) -> io::Result<u64> {
+        Ok(self.mount.access()?.volume.content(self.handle).used_bytes() as u64)
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut state = self.mount.access()?;
+        state.reads.blocking += 1;
+        self.copy(&mut state, offset, buffer)
+    }
+
+    fn read_cached_at(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        let Ok(mut state) = self.mount.access() else { return false };
+        let is_hit = !state.misses.draw() && self.copy(&mut state, offset, buffer).ok() == Some(buffer.len());
+        state.reads.hits += u64::from(is_hit);
+        state.reads.misses += u64::from(!is_hit);
+        is_hit
     }
 
     fn write_all_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {

@@ -127,6 +127,14 @@ impl File for SystemFile {
         platform::read_at(&self.file, offset, buffer)
     }
 
+    fn read_cached_at(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        platform::read_cached_at(&self.file, offset, buffer)
+    }
+
+    fn keep_access_time(&self) {
+        platform::keep_access_time(&self.file);
+    }
+
     fn write_all_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         platform::write_all_at(&self.file, offset, bytes)
     }

@@ -42,6 +42,12 @@ pub(super) fn read_at(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result
     at(file, offset, |mut file| file.read(buffer))
 }
 
+pub(super) fn read_cached_at(_file: &File, _offset: u64, _buffer: &mut [u8]) -> bool {
+    false
+}
+
+pub(super) fn keep_access_time(_file: &File) {}
+
 pub(super) fn write_all_at(file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
     at(file, offset, |mut file| file.write_all(bytes))
 }

@@ -87,6 +87,31 @@ pub(super) fn read_at(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result
     file.read_at(buffer, offset)
 }
 
+/// The kernel returns only the part that is cached. Old kernels, sandboxes and some file systems reject the flag.
+#[cfg(target_os = "linux")]
+pub(super) fn read_cached_at(file: &File, offset: u64, buffer: &mut [u8]) -> bool {
+    let (len, flags) = (buffer.len(), rustix::io::ReadWriteFlags::NOWAIT);
+    // The highest offset would mean the file's cursor.
+    offset != u64::MAX
+        && rustix::io::preadv2(file, &mut [io::IoSliceMut::new(buffer)], offset, flags) == Ok(len)
+}
+
+/// There is no portable call for this.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn read_cached_at(_file: &File, _offset: u64, _buffer: &mut [u8]) -> bool {
+    false
+}
+
+/// Only the file's owner may set the flag.
+#[cfg(target_os = "linux")]
+pub(super) fn keep_access_time(file: &File) {
+    let _may_be_refused = rustix::fs::fcntl_setfl(file, OFlags::NOATIME);
+}
+
+/// There is no portable flag for this.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn keep_access_time(_file: &File) {}
+
 pub(super) fn write_all_at(file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
     file.write_all_at(bytes, offset)
 }

@@ -103,3 +103,46 @@ fn a_file_of_parts_is_read_at_any_offset_also_past_the_page_cache() {
         assert_eq!(storage::read_uncached(&path, offset as u64, len).unwrap(), expected);
     }
 }
+
+#[test]
+fn a_cached_read_misses_a_cold_page_cache_and_never_returns_a_part() {
+    // The system's temporary directory may be in memory, and then nothing can be evicted.
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let path = directory.path().join("parts");
+    let bytes = Vec::from_iter((0..100_000_u32).map(|number| (number % 251) as u8));
+    storage::write_part(&path, 0, &bytes).unwrap();
+    let file = storage::ReadOnlyFile::open(&path).unwrap();
+    let read = || file.read_cached(50_000, 5_000).inspect(|read| assert_eq!(*read, bytes[50_000..55_000]));
+    // The read-ahead that an attempt starts can finish within it, if this thread loses its core.
+    let misses = || {
+        file.evict().unwrap();
+        read().is_none()
+    };
+    assert!((0..100).any(|_| misses()), "it has waited for the disk");
+
+    assert_eq!(file.read(0, bytes.len()).unwrap(), bytes);
+    assert_eq!(read().is_some(), has_cached_reads(&path));
+    assert_eq!([99_999, 100_000, u64::MAX].map(|offset| file.read_cached(offset, 2)), [None, None, None]);
+}
+
+#[cfg(target_os = "linux")]
+fn has_cached_reads(path: &std::path::Path) -> bool {
+    let (file, flags) = (fs::File::open(path).unwrap(), rustix::io::ReadWriteFlags::NOWAIT);
+    rustix::io::preadv2(file, &mut [std::io::IoSliceMut::new(&mut [0])], 0, flags).is_ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn has_cached_reads(_path: &std::path::Path) -> bool {
+    false
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn reading_a_file_of_parts_does_not_write_its_access_time() {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, long_ago) = (directory.path().join("parts"), std::time::UNIX_EPOCH);
+    storage::write_part(&path, 0, b"content").unwrap();
+    fs::File::open(&path).unwrap().set_times(fs::FileTimes::new().set_accessed(long_ago)).unwrap();
+    assert_eq!(storage::ReadOnlyFile::open(&path).unwrap().read(0, 7).unwrap(), b"content");
+    assert_eq!(fs::metadata(&path).unwrap().accessed().unwrap(), long_ago);
+}

@@ -5,7 +5,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use storage::sim::{Disk, Event, SyncMode};
+use storage::ReadOnlyFile;
+use storage::sim::{Damage, Disk, Event, PageCache, Place, SyncMode};
 
 /// What a power loss leaves of an unsynced file of two sectors.
 fn after_power_loss(seed: u64) -> Option<Vec<u8>> {
@@ -110,4 +111,42 @@ fn the_real_disk_is_used_outside_the_guard_and_on_other_threads() {
     assert!(std::thread::scope(|scope| scope.spawn(|| storage::exists(directory.path())).join().unwrap()));
     drop(process);
     assert!(storage::exists(directory.path()));
+}
+
+/// Which of 200 cached reads hit.
+fn hits(seed: u64, page_cache: PageCache) -> Vec<bool> {
+    let (disk, path) = (Disk::new(seed), Path::new("file"));
+    let _process = disk.mount().enter();
+    disk.set_page_cache(page_cache);
+    storage::write_new(path, b"content").unwrap();
+    let file = ReadOnlyFile::open(path).unwrap();
+    let reads = Vec::from_iter((0..200).map(|_| file.read_cached(1, 3)));
+    assert!(reads.iter().flatten().all(|bytes| bytes == b"ont"));
+    reads.iter().map(Option::is_some).collect()
+}
+
+#[test]
+fn the_seed_decides_whether_no_some_or_all_cached_reads_miss() {
+    let outcomes = |page_cache| {
+        let outcome = |seed| BTreeSet::from_iter(hits(seed, page_cache));
+        Vec::from_iter(BTreeSet::from_iter((0..40).map(outcome)).into_iter().map(Vec::from_iter))
+    };
+    assert_eq!(outcomes(PageCache::Seeded), [vec![false], vec![false, true], vec![true]]);
+    assert_eq!(outcomes(PageCache::Warm), [[true]]);
+    assert_eq!(outcomes(PageCache::Cold), [[false]]);
+    assert!((0..40).all(|seed| hits(seed, PageCache::Seeded) == hits(seed, PageCache::Seeded)));
+}
+
+#[test]
+fn a_cached_read_misses_a_bad_sector_and_the_end_of_the_file() {
+    let (disk, path) = (Disk::new(0), Path::new("/file"));
+    let _process = disk.mount().enter();
+    disk.set_page_cache(PageCache::Warm);
+    storage::write_new(path, &[1; 1_024]).unwrap();
+    disk.damage(path, Damage::Unreadable, Place::Offset(0)).unwrap();
+    let file = ReadOnlyFile::open(path).unwrap();
+    assert_eq!([0, 1_022, 1_023].map(|offset| file.read_cached(offset, 2)), [None, Some(vec![1; 2]), None]);
+    assert!(file.read(0, 2).unwrap_err().is_unreadable());
+    let reads = disk.reads();
+    assert_eq!((reads.hits, reads.misses, reads.blocking), (1, 2, 1));
 }
