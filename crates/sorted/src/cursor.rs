@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::access::Access;
 use crate::block::Block;
 use crate::error::Error;
 use crate::file::SortedFile;
@@ -11,27 +12,28 @@ use crate::layers::{Entry, Order};
 
 pub(crate) struct Cursor<'a> {
     file: &'a Arc<SortedFile>,
+    access: Access<'a>,
     /// The top, an index and a block of rows, each with a position in it. It is empty beyond the file's ends.
     path: Vec<(Arc<Block>, usize)>,
 }
 
 impl<'a> Cursor<'a> {
     /// At the first entry with at least this key.
-    pub(crate) fn at(file: &'a Arc<SortedFile>, key: &[u8]) -> Result<Self, Error> {
-        let (top, mut cursor) = (file.top()?, Self { file, path: Vec::with_capacity(LEVELS) });
+    pub(crate) fn at(file: &'a Arc<SortedFile>, key: &[u8], access: Access<'a>) -> Result<Self, Error> {
+        let (top, mut cursor) = (file.top(access)?, Self { file, access, path: Vec::with_capacity(LEVELS) });
         let part = top.seek(key);
         if top.positions().contains(&part) {
             cursor.path.push((Arc::clone(top), part));
-            cursor.descend(|block| file.seek_within(block, key))?;
+            cursor.descend(|block| file.seek_within(block, key, access))?;
         }
         Ok(cursor)
     }
 
     /// At the last entry below this key.
-    pub(crate) fn below(file: &'a Arc<SortedFile>, key: &[u8]) -> Result<Self, Error> {
-        let mut cursor = Self::at(file, key)?;
+    pub(crate) fn below(file: &'a Arc<SortedFile>, key: &[u8], access: Access<'a>) -> Result<Self, Error> {
+        let mut cursor = Self::at(file, key, access)?;
         if cursor.path.is_empty() {
-            let top = file.top()?;
+            let top = file.top(access)?;
             cursor.path.push((Arc::clone(top), top.positions().end));
         }
         cursor.step(Order::Descending)?;
@@ -43,7 +45,7 @@ impl<'a> Cursor<'a> {
         let before =
             |block: &Block, position: usize| Some(block.share(block.entry(position.checked_sub(1)?).0));
         if self.path.is_empty() {
-            let top = self.file.top()?;
+            let top = self.file.top(self.access)?;
             return Ok(before(top, top.positions().end));
         }
         Ok(self.path.iter().rev().find_map(|(block, position)| before(block, *position)))
@@ -76,8 +78,8 @@ impl<'a> Cursor<'a> {
     fn descend(&mut self, choose: impl Fn(&Block) -> Result<usize, Error>) -> Result<(), Error> {
         loop {
             let child = match &self.path[..] {
-                [(top, position)] => self.file.index(top, *position)?,
-                [_, (index, position)] => self.file.rows(index, *position)?,
+                [(top, position)] => self.file.index(top, *position, self.access)?,
+                [_, (index, position)] => self.file.rows(index, *position, self.access)?,
                 _ => return Ok(()),
             };
             let position = choose(&child)?;

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use storage::FileError;
 
+use crate::access::Access;
 use crate::block::{Block, Body, take_number};
 use crate::error::Error;
 use crate::filter::{self, KeyHash};
@@ -49,7 +50,7 @@ impl SortedFile {
         let mut file = Self::new(folder, id, 0, footer);
         file.size = size.map_err(|error| file.classify(error))?;
         let offset = file.size.saturating_sub(FOOTER_BYTES + frame::OVERHEAD_BYTES as u64);
-        let footer = file.read(Frame { offset, payload_bytes: FOOTER_BYTES })?;
+        let footer = file.read(Frame { offset, payload_bytes: FOOTER_BYTES }, Access::Blocking)?;
         file.footer = Footer::parse(&footer).ok_or_else(|| file.damaged("its format is unknown"))?;
         Ok(file)
     }
@@ -122,45 +123,60 @@ impl SortedFile {
     }
 
     /// `Some(None)` is a tombstone.
-    pub(crate) fn get(self: &Arc<Self>, key: &[u8], hash: KeyHash) -> Result<Option<Option<Value>>, Error> {
-        let top = self.top()?;
+    pub(crate) fn get(
+        self: &Arc<Self>,
+        key: &[u8],
+        hash: KeyHash,
+        access: Access<'_>,
+    ) -> Result<Option<Option<Value>>, Error> {
+        let top = self.top(access)?;
         let part = top.seek(key);
-        if !top.positions().contains(&part) || !filter::may_have(&self.filter(top, part)?, hash) {
+        if !top.positions().contains(&part) || !filter::may_have(&self.filter(top, part, access)?, hash) {
             return Ok(None);
         }
-        let index = self.index(top, part)?;
-        let rows = self.rows(&index, self.seek_within(&index, key)?)?;
-        let (found, body) = rows.entry(self.seek_within(&rows, key)?);
+        let index = self.index(top, part, access)?;
+        let rows = self.rows(&index, self.seek_within(&index, key, access)?, access)?;
+        let (found, body) = rows.entry(self.seek_within(&rows, key, access)?);
         Ok((found == key).then(|| self.value(&rows, body)))
     }
 
     /// Seeks in a block whose parent has promised a key that is at least this one.
-    pub(crate) fn seek_within(&self, block: &Block, key: &[u8]) -> Result<usize, Error> {
+    pub(crate) fn seek_within(&self, block: &Block, key: &[u8], access: Access<'_>) -> Result<usize, Error> {
         Some(block.seek(key))
             .filter(|found| block.positions().contains(found))
-            .ok_or_else(|| self.malformed())
+            .ok_or_else(|| self.malformed(access))
     }
 
-    pub(crate) fn top(&self) -> Result<&Arc<Block>, Error> {
+    pub(crate) fn top(&self, access: Access<'_>) -> Result<&Arc<Block>, Error> {
         if let Some(top) = self.top.get() {
             return Ok(top);
         }
-        let top = self.block(self.footer.top)?;
+        let top = self.block(self.footer.top, access)?;
         Ok(self.top.get_or_init(|| top))
     }
 
-    pub(crate) fn index(&self, top: &Block, position: usize) -> Result<Arc<Block>, Error> {
-        let [frame, _] = frames_of_part(top, position).ok_or_else(|| self.malformed())?;
+    pub(crate) fn index(
+        &self,
+        top: &Block,
+        position: usize,
+        access: Access<'_>,
+    ) -> Result<Arc<Block>, Error> {
+        let [frame, _] = frames_of_part(top, position).ok_or_else(|| self.malformed(access))?;
         self.folder.0.indexes.get((self.id, frame.offset), || {
-            let index = self.block(frame)?;
+            let index = self.block(frame, access)?;
             let bytes = index.memory_bytes() + CACHE_ENTRY_BYTES;
             Ok((index, bytes))
         })
     }
 
-    pub(crate) fn rows(&self, index: &Block, position: usize) -> Result<Arc<Block>, Error> {
-        let (_, Body::Frame(frame)) = index.entry(position) else { return Err(self.malformed()) };
-        self.block(frame)
+    pub(crate) fn rows(
+        &self,
+        index: &Block,
+        position: usize,
+        access: Access<'_>,
+    ) -> Result<Arc<Block>, Error> {
+        let (_, Body::Frame(frame)) = index.entry(position) else { return Err(self.malformed(access)) };
+        self.block(frame, access)
     }
 
     /// `None` is a tombstone.
@@ -173,29 +189,39 @@ impl SortedFile {
     }
 
     /// For content that has passed its checksum.
-    pub(crate) fn malformed(&self) -> Error {
-        self.damaged("its index does not match its rows")
+    pub(crate) fn malformed(&self, access: Access<'_>) -> Error {
+        access.fail(|| self.damaged("its index does not match its rows"))
     }
 
-    fn filter(&self, top: &Block, position: usize) -> Result<Bytes, Error> {
-        let [_, frame] = frames_of_part(top, position).ok_or_else(|| self.malformed())?;
+    fn filter(&self, top: &Block, position: usize, access: Access<'_>) -> Result<Bytes, Error> {
+        let [_, frame] = frames_of_part(top, position).ok_or_else(|| self.malformed(access))?;
         self.folder.0.filters.get((self.id, frame.offset), || {
-            let filter = self.read(frame)?;
+            let filter = self.read(frame, access)?;
             let bytes = filter.len() + CACHE_ENTRY_BYTES;
             Ok((filter, bytes))
         })
     }
 
-    fn block(&self, frame: Frame) -> Result<Arc<Block>, Error> {
-        Block::parse(self.read(frame)?).map(Arc::new).ok_or_else(|| self.malformed())
+    fn block(&self, frame: Frame, access: Access<'_>) -> Result<Arc<Block>, Error> {
+        Block::parse(self.read(frame, access)?).map(Arc::new).ok_or_else(|| self.malformed(access))
     }
 
     /// Returns the payload.
-    fn read(&self, frame: Frame) -> Result<Bytes, Error> {
-        let size = frame.size_within(self.size).ok_or_else(|| self.wrong_at(frame.offset))?;
-        let read = self.folder.descriptor(self.id).and_then(|file| file.read(frame.offset, size));
-        let bytes = Bytes::from(read.map_err(|error| self.classify(error))?);
-        Ok(bytes.slice_ref(frame.check(self.id, &bytes).ok_or_else(|| self.wrong_at(frame.offset))?))
+    fn read(&self, frame: Frame, access: Access<'_>) -> Result<Bytes, Error> {
+        let wrong = || access.fail(|| self.wrong_at(frame.offset));
+        let size = frame.size_within(self.size).ok_or_else(wrong)?;
+        let bytes = Bytes::from(match access {
+            Access::Blocking => {
+                let read = self.folder.descriptor(self.id).and_then(|file| file.read(frame.offset, size));
+                read.map_err(|error| self.classify(error))?
+            }
+            Access::Cached(bytes_left) => {
+                bytes_left.set(bytes_left.get().checked_sub(size).ok_or(Error::WouldBlock)?);
+                let file = self.folder.open_descriptor(self.id);
+                file.and_then(|file| file.read_cached(frame.offset, size)).ok_or(Error::WouldBlock)?
+            }
+        });
+        Ok(bytes.slice_ref(frame.check(self.id, &bytes).ok_or_else(wrong)?))
     }
 
     fn classify(&self, error: FileError) -> Error {
@@ -254,10 +280,10 @@ impl Value {
         }
     }
 
-    pub(crate) fn read(&self) -> Result<Bytes, Error> {
+    pub(crate) fn read(&self, access: Access<'_>) -> Result<Bytes, Error> {
         match self {
             Self::Small(value) => Ok(value.clone()),
-            Self::Large(file, frame) => file.read(*frame),
+            Self::Large(file, frame) => file.read(*frame, access),
         }
     }
 }

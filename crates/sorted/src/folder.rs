@@ -160,6 +160,11 @@ impl Folder {
         })
     }
 
+    /// Unlike [`descriptor`](Self::descriptor), it neither opens a file nor evicts another.
+    pub(crate) fn open_descriptor(&self, id: u64) -> Option<Arc<ReadOnlyFile>> {
+        self.0.descriptors.peek(&id)
+    }
+
     /// If the process has no descriptor left, this closes the cached ones and tries again.
     pub(crate) fn opening<T>(&self, attempt: impl Fn() -> Result<T, FileError>) -> Result<T, FileError> {
         attempt().or_else(|error| match error.source.raw_os_error() {
