@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use sorted::{Order, Stack};
+use sorted::{Access, Error, Order, Stack};
 
-use super::cache::{Segments, Source};
+use super::cache::{Prefetch, Segments, Source};
 use super::health::{Broken, Health};
+use super::reads::{self, Extent};
 use crate::format::rows::{BATCH_BYTES_MAX, Page, Span, Write};
 use crate::sync::assert_unlocked;
 
@@ -64,7 +65,7 @@ impl View {
         Lookup { place, beside: Vec::new(), health: self.health.clone() }
     }
 
-    /// Brings these rows into the cache, away from the runtime's workers.
+    /// Brings these rows into the cache. No worker of the runtime waits for the disk.
     pub(crate) fn prefetch(&self, mut rows: Vec<Bytes>) -> impl Future<Output = Result<(), Broken>> + use<> {
         let source = Source::of(self);
         rows.retain(|row| self.in_memory(row).is_none() && !source.is_cached(row));
@@ -73,7 +74,8 @@ impl View {
             if rows.is_empty() {
                 return Ok(());
             }
-            health.look_up(move || source.prefetch(rows)).await
+            let mut prefetch = Prefetch::new(rows);
+            reads::read(&health, Extent::Rows, move |access| prefetch.resume(&source, access)).await
         }
     }
 
@@ -129,7 +131,7 @@ impl Lookup {
         }
     }
 
-    /// Reads the row's value, away from the runtime's workers.
+    /// Reads the row's value. No worker of the runtime waits for the disk.
     ///
     /// # Errors
     ///
@@ -138,16 +140,18 @@ impl Lookup {
         let value = match self.place {
             Place::Memory(value) => value,
             Place::Disk(source, row) => {
-                let (beside, health) = (self.beside, self.health.clone());
-                let read =
-                    move || source.prefetch(beside).and_then(|()| stored(&source.table, &row, &health));
-                self.health.look_up(read).await?
+                let mut beside = Prefetch::new(self.beside);
+                reads::read(&self.health, Extent::Rows, move |access| {
+                    beside.resume(&source, access)?;
+                    source.table.get_with(&row, access)
+                })
+                .await?
             }
         };
         value.map(|value| self.health.decode(&value)).transpose()
     }
 
-    /// Reads the encoded values of the first rows in one step, away from the runtime's workers. It stops when they have `bytes_max`.
+    /// Reads the encoded values of the first rows in one step, until they have `bytes_max`. No worker of the runtime waits for the disk.
     ///
     /// # Errors
     ///
@@ -155,30 +159,33 @@ impl Lookup {
     pub async fn all(lookups: Vec<Self>, bytes_max: usize) -> Result<Vec<Option<Bytes>>, Broken> {
         let on_disk = lookups.iter().find(|lookup| matches!(lookup.place, Place::Disk(..)));
         let health = on_disk.map(|lookup| lookup.health.clone());
-        let read = move || {
-            let (mut values, mut bytes) = (Vec::with_capacity(lookups.len()), 0);
-            for lookup in lookups {
-                if bytes >= bytes_max {
-                    break;
-                }
-                let value = lookup.finish()?;
+        let (mut values, mut bytes) = (Vec::with_capacity(lookups.len()), 0);
+        let mut resume = move |access: Access<'_>| {
+            while let Some(lookup) = lookups.get(values.len()).filter(|_| bytes < bytes_max) {
+                let value = lookup.place.read(access)?;
                 bytes += value.as_ref().map_or(0, Bytes::len);
                 values.push(value);
             }
-            Ok(values)
+            Ok(std::mem::take(&mut values))
         };
         match health {
-            Some(health) => health.read(read).await,
-            None => read(),
+            Some(health) => reads::read(&health, Extent::Short, resume).await,
+            None => Ok(resume(Access::Blocking).expect("rows in memory need no file")),
         }
     }
 
     /// Reads the encoded value on this thread.
     pub(crate) fn finish(self) -> Result<Option<Bytes>, Broken> {
         assert_unlocked();
-        match self.place {
-            Place::Memory(value) => Ok(value),
-            Place::Disk(source, row) => stored(&source.table, &row, &self.health),
+        self.place.read(Access::Blocking).map_err(|error| self.health.fail_rows(&error))
+    }
+}
+
+impl Place {
+    fn read(&self, access: Access<'_>) -> Result<Option<Bytes>, Error> {
+        match self {
+            Self::Memory(value) => Ok(value.clone()),
+            Self::Disk(source, row) => source.table.get_with(row, access),
         }
     }
 }
@@ -187,10 +194,6 @@ impl fmt::Debug for Lookup {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Lookup").finish_non_exhaustive()
     }
-}
-
-fn stored(table: &Table, row: &[u8], health: &Health) -> Result<Option<Bytes>, Broken> {
-    table.get(row).map_err(|error| health.fail_rows(&error))
 }
 
 /// A page of rows as they were at one moment. What is not in memory has yet to be read from the disk.
@@ -227,7 +230,7 @@ impl Reading {
         self.filtered(None)
     }
 
-    /// Reads the page, away from the runtime's workers.
+    /// Reads the page. No worker of the runtime waits for the disk.
     ///
     /// # Errors
     ///
@@ -241,11 +244,13 @@ impl Reading {
     /// # Errors
     ///
     /// The node's files have failed.
-    pub async fn dense_page(self, keys: usize) -> Result<Page, Broken> {
+    pub async fn dense_page(mut self, keys: usize) -> Result<Page, Broken> {
         if self.merge.rows.len() >= keys || self.merge.span.is_empty() {
             return Ok(self.merge.finish_with(self.filter.as_ref()));
         }
-        self.health.clone().read(move || self.finish()).await
+        let Self { mut merge, table, health, filter } = self;
+        let extent = Extent::of_page(merge.limit.min(keys));
+        reads::read(&health, extent, move |access| merge.finish_over(&table, filter.as_ref(), access)).await
     }
 
     /// Reads the pages of the first readings in one step, until they have `limit` rows or a batch's bytes. An empty page counts as a row.
@@ -270,19 +275,19 @@ impl Reading {
         }
         async move {
             let Some(health) = taken.first().map(|first| first.health.clone()) else { return Ok(Vec::new()) };
-            let read = move || {
-                let (mut pages, mut budget) = (Vec::new(), Budget::new(limit));
-                for reading in taken {
-                    let page = reading.finish()?;
+            let (mut pages, mut budget) = (Vec::new(), Budget::new(limit));
+            reads::read(&health, Extent::of_page(limit), move |access| {
+                for Self { merge, table, filter, .. } in taken.iter_mut().skip(pages.len()) {
+                    let page = merge.finish_over(table, filter.as_ref(), access)?;
                     budget.spend(page.rows.iter().map(|(row, value)| row.len() + value.len()));
                     pages.push(page);
                     if budget.is_spent() {
                         break;
                     }
                 }
-                Ok(pages)
-            };
-            health.read(read).await
+                Ok(std::mem::take(&mut pages))
+            })
+            .await
         }
     }
 
@@ -290,8 +295,7 @@ impl Reading {
     pub(crate) fn finish(self) -> Result<Page, Broken> {
         assert_unlocked();
         let Self { mut merge, table, health, filter } = self;
-        merge.underlay_table(&table).map_err(|error| health.fail_rows(&error))?;
-        Ok(merge.finish_with(filter.as_ref()))
+        merge.finish_over(&table, filter.as_ref(), Access::Blocking).map_err(|error| health.fail_rows(&error))
     }
 }
 
@@ -377,13 +381,34 @@ impl Merge {
         }
     }
 
-    fn underlay_table(&mut self, table: &Stack) -> Result<(), sorted::Error> {
+    /// Takes the page, with a table as its last layer. It can be repeated after an error: it has only added rows that it adds again.
+    fn finish_over(
+        &mut self,
+        table: &Stack,
+        filter: Option<&Filter>,
+        access: Access<'_>,
+    ) -> Result<Page, Error> {
+        if self.span.until.strip_suffix(&[0]) == Some(&self.span.from[..]) {
+            // Only one row can exist. A lookup asks the filters, while a scan would read a block of every file.
+            let value = match self.rows.remove(&self.span.from) {
+                Some(value) => value,
+                None => table.get_with(&self.span.from, access)?,
+            };
+            let shown = value.filter(|_| filter.is_none_or(|is_shown| is_shown(&self.span.from)));
+            let rows = Vec::from_iter(shown.map(|value| (self.span.from.clone(), value)));
+            return Ok(Page { rows, next: self.is_cut.then(|| self.span.end()) });
+        }
+        self.underlay_table(table, access)?;
+        Ok(self.finish_with(filter))
+    }
+
+    fn underlay_table(&mut self, table: &Stack, access: Access<'_>) -> Result<(), Error> {
         let span = self.begin_layer();
         if span.is_empty() {
             return Ok(());
         }
         let order = if span.is_reverse { Order::Descending } else { Order::Ascending };
-        for row in table.scan(&span.from, &span.until, order)? {
+        for row in table.scan_with(&span.from, &span.until, order, access)? {
             let row = row?;
             // A large value is read only if the page takes it.
             if !(self.admits(row.key()) && self.add(row.key(), Some(&row.value()?))) {
@@ -393,14 +418,15 @@ impl Merge {
         Ok(())
     }
 
-    pub(super) fn finish_with(self, filter: Option<&Filter>) -> Page {
+    pub(super) fn finish_with(&mut self, filter: Option<&Filter>) -> Page {
         let mut page = self.finish();
         page.rows.retain(|(row, _)| filter.is_none_or(|is_shown| is_shown(row)));
         page
     }
 
-    fn finish(self) -> Page {
-        let Self { rows, span, is_cut, limit, .. } = self;
+    fn finish(&mut self) -> Page {
+        let rows = std::mem::take(&mut self.rows);
+        let Self { ref span, is_cut, limit, .. } = *self;
         let (mut page, mut bytes) = (Page::default(), 0);
         let is_covered = |(key, _): &Write| (&span.from..&span.until).contains(&key);
         for (key, value) in span.ordered(rows.into_iter()).take_while(is_covered) {

@@ -29,6 +29,10 @@ impl Jobs {
         }
     }
 
+    pub(super) fn count(&self) -> usize {
+        locked(&self.0).len()
+    }
+
     fn longest(&self) -> Option<Duration> {
         locked(&self.0).first().map(Instant::elapsed)
     }

@@ -1,6 +1,6 @@
-//! The threads that look up single rows.
+//! The threads that look up the single rows that their callers could not read without blocking.
 //!
-//! Most lookups find their pages in a cache, and take less time than waking a thread. So they share one, and more start only when the
+//! Many of those lookups find their pages in a cache all the same, and take less time than waking a thread. So they share one, and more start only when the
 //! disk makes them wait. A thread for each would also cost memory, because the allocator keeps several MiB for each thread.
 
 use std::collections::VecDeque;
