@@ -165,6 +165,9 @@ impl Handle {
                 link.report_unreadable(reason);
                 return self.fail(Error::UnreadableState { tag: "row".to_owned(), version: 1 }).await;
             }
+            if changes.is_empty() {
+                return Page { rows: page.rows, next: page.next.or(next) };
+            }
             if let Some(cut) = &page.next {
                 changes.retain(|(key, _)| (key < cut) != span.is_reverse);
             }
