@@ -364,3 +364,16 @@ def test_asyncio_reads_the_same_and_a_cancelled_wait_loses_nothing(house: Node, 
             assert (0, "aio") in [row async for row in rooms.index("rank")]
 
     asyncio.run(main())
+
+
+def test_a_change_of_a_copy_is_found_after_any_number_of_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("clusterluck._collections.WATCHED_MAX", 50)
+    lines = Log[Line]()
+    for number in range(300):
+        lines.append(Line(str(number)))
+    for line in lines:
+        if line.text == "75":
+            line.weight = 1
+    with pytest.raises(TypeError, match="row 75 was changed"):
+        lines._rows.check_reads()
+    assert len(lines._rows.watched) <= 101

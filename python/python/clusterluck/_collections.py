@@ -16,8 +16,20 @@ D = TypeVar("D")
 
 PAGE_MAX = 256
 """The most rows that an iteration reads at once. It begins with fewer, because most loops end early."""
-WATCHED_MAX = 1_024
-"""How many of the values that a turn reads are checked for changes that were not assigned."""
+WATCHED_MAX = 50_000
+"""A value is watched for an unassigned change during so many further reads. That bounds the memory of a scan."""
+
+
+@dataclass
+class _Read:
+    value: Any
+    text: str
+    unknown: Unknown
+    number: int = 0
+    """Its position among the watched reads of its turn."""
+
+    def is_changed(self) -> bool:
+        return _values.dump_unchecked(self.value) != self.text
 
 
 class Rows:
@@ -34,21 +46,27 @@ class Rows:
         self.adopt_fields: Callable[[], object] = lambda: None
         """Gives the collections in the server's fields their declared types."""
 
+    def watch(self, row: tuple[int, str], value: Any, unknown: Unknown) -> _Read:
+        read = _Read(value, _values.dump_unchecked(value), unknown, self.reads)
+        self.watched.setdefault(row, []).append(read)
+        self.reads += 1
+        if self.reads % WATCHED_MAX == 0:
+            self._forget_unchanged(self.reads - WATCHED_MAX)
+        return read
+
+    def _forget_unchanged(self, before: int) -> None:
+        for reads in self.watched.values():
+            reads[:] = (read for read in reads if read.number >= before or read.is_changed())
+        self.watched = {row: reads for row, reads in self.watched.items() if reads}
+
     def check_reads(self) -> None:
         """Raises `TypeError` if the handler has changed a value as if that changed its row."""
         for (_, key), reads in self.watched.items():
-            if any(_values.dump_unchecked(read.value) != read.text for read in reads):
+            if any(read.is_changed() for read in reads):
                 raise TypeError(
                     f"the value of the row {shorten(key)} was changed, but it is a copy and would not be stored: "
                     "assign it to its key in a `Map`, or change a copy of your own"
                 )
-
-
-@dataclass
-class _Read:
-    value: Any
-    text: str
-    unknown: Unknown
 
 
 running: ContextVar[Rows | None] = ContextVar("running", default=None)
@@ -106,12 +124,9 @@ class Collection(_values.InRows):
         value = unknown.read(_values.load(text), self._types()[1], f"the row {key}")
         if unknown:
             rows.partly_read.add((self._slot, key))
-        if isinstance(value, str | int | float) or rows.reads >= WATCHED_MAX:
+        if isinstance(value, str | int | float):
             return _Read(value, text, unknown)
-        read = _Read(value, _values.dump_unchecked(value), unknown)
-        rows.watched.setdefault((self._slot, key), []).append(read)
-        rows.reads += 1
-        return read
+        return rows.watch((self._slot, key), value, unknown)
 
     def _items(self, bounds: dict[str, Any]) -> Iterator[tuple[Any, Any]]:
         """A page that the loop's own writes may have outdated is read again."""
