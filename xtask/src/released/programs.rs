@@ -219,8 +219,10 @@ fn execute(commands: Vec<Command>) -> Result<Checked> {
 ///
 /// These are our own crates and the dependencies of `xtask`. The example `traffic` depends on all of them.
 pub(crate) fn libraries(root: &Path) -> Result<Vec<OsString>> {
-    let metadata = MetadataCommand::new().current_dir(root).no_deps().exec().context("asking cargo")?;
-    let xtask = metadata.packages.iter().find(|package| package.name.as_str() == "xtask");
+    let metadata = MetadataCommand::new().current_dir(root).exec().context("asking cargo")?;
+    let mut nodes = metadata.resolve.iter().flat_map(|resolved| &resolved.nodes);
+    // By their ids, because the workspace may have other versions of them too.
+    let xtask = nodes.find(|node| metadata[&node.id].name.as_str() == "xtask");
     let foreign = &xtask.context("xtask is in the workspace")?.dependencies;
 
     // The features and the profile are those of the tests, so that nothing is built twice.
@@ -244,7 +246,7 @@ pub(crate) fn libraries(root: &Path) -> Result<Vec<OsString>> {
             Message::CompilerArtifact(artifact) => {
                 let name = &artifact.target.name;
                 let is_wanted = metadata.workspace_members.contains(&artifact.package_id)
-                    || foreign.iter().any(|dependency| dependency.name.replace('-', "_") == *name);
+                    || foreign.contains(&artifact.package_id);
                 let is_macro = artifact.target.is_proc_macro();
                 let library =
                     artifact.filenames.iter().find(|file| is_macro || file.extension() == Some("rlib"));
