@@ -72,6 +72,9 @@ use tokio::runtime::{Builder, Runtime};
 use crate::command_line::{Cli, Command};
 use crate::output::{Format, print_failure};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     clusterluck::control::first_process::obey_signals();
     let cli = match command_line::parse() {

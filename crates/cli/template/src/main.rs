@@ -16,6 +16,10 @@ use crate::order::{ORDERS, PAID};
 use crate::product::PRODUCTS;
 use crate::token::Token;
 
+/// A node allocates for each message. This takes less time than the system's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// What every node runs.
 fn app() -> App {
     App::new()
