@@ -55,6 +55,8 @@ pub(crate) trait Server: Send {
     ) -> Result<(Tagged, Signature), JsonError>;
     fn poll_stage_own(&mut self, context: &mut Context<'_>) -> Poll<()>;
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<Outcome, Exit>>;
+    /// Whether the handler of the last turn had only `&self`. Ask after each turn.
+    fn take_is_read(&mut self) -> bool;
     fn has_background(&self) -> bool;
     /// In the turn of the last call.
     fn has_started_background(&self) -> bool;
@@ -132,6 +134,10 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
 
     fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<Result<Outcome, Exit>> {
         self.poll_turn(context)
+    }
+
+    fn take_is_read(&mut self) -> bool {
+        self.cx().is_some_and(Cx::take_is_read)
     }
 
     fn has_background(&self) -> bool {

@@ -16,6 +16,9 @@ pub(crate) trait State: Any {
 
     fn skipped_data(&self) -> SkippedData;
 
+    /// Whether it is known to have no lock, cell or atomic. It needs its encoding.
+    fn is_immutable(&self, cbor: &[u8]) -> bool;
+
     fn to_cbor(&self, form: Form) -> Result<Vec<u8>, Error>;
 
     /// Equal states have equal bytes.
@@ -52,6 +55,10 @@ impl<S: Wire> State for S {
 
     fn skipped_data(&self) -> SkippedData {
         S::SKIPPED_DATA
+    }
+
+    fn is_immutable(&self, cbor: &[u8]) -> bool {
+        values::signature::is_immutable::<S>(cbor)
     }
 
     fn to_cbor(&self, form: Form) -> Result<Vec<u8>, Error> {

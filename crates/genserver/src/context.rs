@@ -35,6 +35,8 @@ pub struct Cx<S: GenServer> {
     pub(crate) has_started_background: bool,
     /// A handler has started a timer since this was last taken.
     pub(crate) has_started_timer: bool,
+    /// The handler of a call has had only `&self` since this was last taken.
+    pub(crate) is_read: bool,
     extension: Option<Box<dyn Any + Send + Sync>>,
     pub(crate) resources: Resources,
 }
@@ -58,9 +60,16 @@ impl<S: GenServer> Cx<S> {
             monitors: BTreeMap::new(),
             has_started_background: false,
             has_started_timer: false,
+            is_read: false,
             extension: None,
             resources,
         }
+    }
+
+    /// Whether the handler that has just ended had only `&self`. The owner of a [`Stepped`](crate::Stepped) server asks after each turn.
+    #[doc(hidden)]
+    pub fn take_is_read(&mut self) -> bool {
+        std::mem::take(&mut self.is_read)
     }
 
     pub(crate) fn set_extension(&mut self, extension: Box<dyn Any + Send + Sync>) {

@@ -298,6 +298,7 @@ impl<S: HandleCall<M>, M: Request> Content<S> for CallOf<M> {
     }
 
     async fn handle(self, mut core: Box<Core<S>>) -> Handled<S> {
+        core.cx.is_read = <S as HandleCall<M>>::IS_READ;
         let outcome = core.server.call(self.message, self.reply, &mut core.cx).await;
         scope::begin(None, None);
         (core, outcome)

@@ -83,6 +83,10 @@ pub trait GenServer: Sized + Send + 'static {
     note = "write `impl HandleCall<{M}> for {Self}`"
 )]
 pub trait HandleCall<M: Request>: GenServer {
+    /// The handler passes only `&self` on. The macro sets it.
+    #[doc(hidden)]
+    const IS_READ: bool = false;
+
     /// Handles one call. Answer with [`ReplyTo::send`], now or later, from here or from anywhere else.
     fn call(
         &mut self,

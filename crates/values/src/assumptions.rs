@@ -30,6 +30,7 @@
 //! | bytes, chrono, uuid | their visitors reject a sample without a panic, and accept those of `sample_text` | which fields a signature calls optional |
 //! | chrono, jiff, uuid | their types have the paths in `key_text` and `is_id_or_time_zone` | the order of dates beyond the years 0 to 9999, and whether a hand-written `impl SortKey` is checked |
 //! | chrono, jiff | their types have the paths in `time_kind` | whether an import reads other spellings of their times |
+//! | bytes, chrono, jiff, time, uuid | their types have the paths in `is_immutable_path` | whether a read encodes its state |
 //! | jiff, uuid | their errors have the words in `expects_id_or_time` | how long the search for rounded numbers takes |
 //! | hash maps of other crates | they end in `HashMap` or `HashSet`, and a fixed hasher has a name in `needs_sorting` | the order of their entries |
 //!
@@ -215,6 +216,49 @@ pub(crate) fn is_parsed_type(type_name: &str) -> bool {
 /// Whether this type may be a reference, a `Box` or an `Arc`, whose size says nothing about its contents.
 pub(crate) fn may_be_pointer(type_name: &str) -> bool {
     type_name.starts_with('&') || type_name.starts_with("alloc::")
+}
+
+/// Whether this path names a type that a shared reference cannot change, apart from its parameters.
+pub(crate) fn is_immutable_path(path: &str) -> bool {
+    let known = [
+        "alloc::borrow::Cow",
+        "alloc::boxed::",
+        "alloc::collections::",
+        "alloc::string::",
+        "alloc::sync::Arc",
+        "alloc::vec::",
+        "bytes::bytes::",
+        "chrono::",
+        "core::marker::",
+        "core::net::",
+        "core::num::",
+        "core::ops::range::",
+        "core::option::",
+        "core::result::",
+        "core::time::",
+        "jiff::",
+        "rust_decimal::",
+        "serde_json::",
+        "std::collections::",
+        "std::path::",
+        "std::time::",
+        "time::",
+        "uuid::",
+    ];
+    // Only scalars, lifetimes and the lengths of arrays have no module.
+    !path.contains("::") || known.iter().any(|module| path.starts_with(module))
+}
+
+/// The type behind any number of `Box`es and `Arc`s.
+pub(crate) fn without_pointers(type_name: &str) -> &str {
+    let contents = ["alloc::boxed::Box<", "alloc::sync::Arc<"]
+        .iter()
+        .find_map(|pointer| type_name.strip_prefix(pointer)?.strip_suffix('>'));
+    contents.map_or(type_name, without_pointers)
+}
+
+pub(crate) fn contents_of_option(type_name: &str) -> Option<&str> {
+    type_name.strip_prefix("core::option::Option<")?.strip_suffix('>')
 }
 
 /// Its variants are one value.

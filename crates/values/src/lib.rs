@@ -56,6 +56,7 @@
 //! | a call arrives | its caller's type can read every reply | the handler does not run | [`signature::reply`] |
 //! | a message or a reply is read | no field is dropped, no number is rounded, and no variant takes another's value | a [mismatch](signature::Mismatch) | [`signature::read`] |
 //! | a stored value is read | no number is rounded, and no variant takes another's value | the value is unreadable, and stays stored | [`cbor`] |
+//! | a handler with `&self` has run | the state is unchanged, unless it is [immutable](signature::is_immutable) | the change is stored | [`signature`] |
 //! | a missing field is filled by its default | the default is the same next time | the value is stored at once | `stored::defaults` |
 //! | it is changed | the fields of other builds stay with their structs | its turn fails | `stored::unknown` |
 //! | a node starts | its types read what the store's earlier types have written | it takes no turn | `stored::edits` |

@@ -46,6 +46,10 @@ impl Owned {
         self.handles.iter().for_each(|handle| handle.core().is_dirty = false);
     }
 
+    pub(crate) fn handles(&self) -> &[Handle] {
+        &self.handles
+    }
+
     pub(crate) fn has_rows(&self) -> bool {
         !self.ids.is_empty()
     }

@@ -185,7 +185,7 @@ impl Active {
     }
 
     pub(super) async fn poll_handler(&mut self, is_retry: bool, limit: Duration) -> Result<Outcome, Error> {
-        let Loaded { kind, server, .. } =
+        let Loaded { kind, server, stored } =
             self.loaded.as_mut().expect("a message is staged on a loaded server");
         let turn = InTurn { store: self.leader.term.store.id };
         let mut budget = Budget::default();
@@ -196,7 +196,9 @@ impl Active {
                 Err(too_large) => Poll::Ready(Err(too_large)),
             }
         });
-        self.activity.run(kind.options().turn_timeout.min(limit), is_retry, handler).await?
+        let outcome = self.activity.run(kind.options().turn_timeout.min(limit), is_retry, handler).await;
+        stored.was_lent_mutably |= !server.take_is_read();
+        outcome?
     }
 
     /// Takes the earlier calls that the handler has answered.

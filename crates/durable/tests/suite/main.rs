@@ -32,6 +32,7 @@ mod node;
 mod notebook;
 mod one_seed;
 mod past;
+mod reads;
 mod register_writers;
 mod registers;
 mod released_maps;

@@ -263,6 +263,7 @@ where
     }
 
     async fn handle(mut self, mut core: Box<Core<S>>) -> Handled<S> {
+        core.cx.is_read = <S as HandleCall<New>>::IS_READ;
         let decoded = self.read();
         let outcome = match decoded {
             Ok(message) => core.server.call(message.into(), self.reply, &mut core.cx).await,

@@ -8,6 +8,7 @@
 //! `docs/design.md` of this crate has the rules and their reasons.
 
 mod compare;
+mod immutable;
 mod layout;
 mod lost;
 mod probe;
@@ -29,6 +30,7 @@ use std::rc::Rc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use self::immutable::is_immutable;
 pub(crate) use self::layout::Layout;
 pub use self::probe::note_collection;
 use self::read::Role;

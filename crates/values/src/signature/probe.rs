@@ -4,6 +4,7 @@
 //! a tuple, and the question which fields have defaults, need samples. For a signature, a program's own `Deserialize` never gets one.
 //! It does in the readable form, which is traced only for a description: when a person asks, and once for each stored type.
 
+use std::alloc::Layout;
 use std::any::type_name;
 use std::cell::Cell;
 use std::fmt;
@@ -36,6 +37,12 @@ pub(super) struct Findings {
     pub(super) form: Form,
     /// The position of the variant that the sample of an enum has.
     pub(super) sample_variant: usize,
+    /// A newtype counts as a tuple of one. Otherwise it stands for its contents.
+    pub(super) stops_at_newtypes: bool,
+    /// The name and the size of the type that its parent declares for it. Within an `Option` it has none.
+    pub(super) declared: Cell<Option<(Name, usize)>>,
+    /// That of the value of its visitor.
+    pub(super) layout: Cell<Option<Layout>>,
     /// The name that serde has for the outermost type there, if it is a struct or an enum.
     pub(super) name: Cell<Option<Name>>,
     pub(super) asked: Cell<Option<Asked>>,
@@ -127,6 +134,7 @@ impl<'a> Probe<'a> {
         length: usize,
         names: &'static [Name],
     ) -> Result<Parts<'a>, Stop> {
+        self.findings.layout.set(const { Some(Layout::new::<V::Value>()) });
         self.enter_as(Asked { kind, length, names, by: Some((type_name::<V>(), type_name::<V::Value>())) })
     }
 
@@ -207,9 +215,9 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: Name, visitor: V) -> Result<V::Value, Stop> {
         self.note_name(name);
         match self.task {
-            Task::Follow(_) => visitor.visit_newtype_struct(self),
+            Task::Follow(_) if !self.findings.stops_at_newtypes => visitor.visit_newtype_struct(self),
             // Only an element reveals the type that is wanted.
-            Task::Sample { .. } => self.deserialize_tuple(1, visitor),
+            Task::Follow(_) | Task::Sample { .. } => self.deserialize_tuple(1, visitor),
         }
     }
 
@@ -284,13 +292,18 @@ impl<'a> Parts<'a> {
         Probe::new(self.rest, self.findings)
     }
 
+    fn onwards_to<T>(&self) -> Probe<'a> {
+        self.findings.declared.set(self.rest.is_empty().then_some((type_name::<T>(), size_of::<T>())));
+        self.onwards()
+    }
+
     fn sample<T>(&self) -> Probe<'a> {
         Probe { task: Task::Sample { of: type_name::<T>(), depth: self.depth + 1 }, ..self.onwards() }
     }
 
     /// For the value of a field or variant.
     fn member<T>(&self) -> Probe<'a> {
-        if matches!(self.step, Some(Step::Name(_))) { self.onwards() } else { self.sample::<T>() }
+        if matches!(self.step, Some(Step::Name(_))) { self.onwards_to::<T>() } else { self.sample::<T>() }
     }
 
     fn name<'de, K: DeserializeSeed<'de>>(&self, seed: K, name: Name) -> Result<K::Value, Stop> {
@@ -316,7 +329,7 @@ impl<'de> de::SeqAccess<'de> for Parts<'_> {
         self.next += 1;
         match self.step {
             Some(Step::Position(wanted)) if *wanted == position => {
-                seed.deserialize(self.onwards()).and(Err(Stop::Other))
+                seed.deserialize(self.onwards_to::<T::Value>()).and(Err(Stop::Other))
             }
             _ if position < self.asked.length => seed.deserialize(self.sample::<T::Value>()).map(Some),
             _ => Ok(None),
@@ -334,7 +347,7 @@ impl<'de> de::MapAccess<'de> for Parts<'_> {
             Some(Step::Name(name)) if position == 0 => self.name(seed, name).map(Some),
             Some(Step::Fill(names)) => names.get(position).map(|name| self.name(seed, name)).transpose(),
             Some(Step::Position(0)) if position == 0 => {
-                seed.deserialize(self.onwards()).and(Err(Stop::Other))
+                seed.deserialize(self.onwards_to::<K::Value>()).and(Err(Stop::Other))
             }
             Some(_) if position == 0 => Err(Stop::Other),
             _ => Ok(None),
@@ -353,7 +366,7 @@ impl<'de> de::MapAccess<'de> for Parts<'_> {
     {
         if matches!(self.step, Some(Step::Position(1))) && self.next == 0 {
             self.next += 1;
-            return value.deserialize(self.onwards()).and(Err(Stop::Other));
+            return value.deserialize(self.onwards_to::<V::Value>()).and(Err(Stop::Other));
         }
         let Some(key) = self.next_key_seed(key)? else { return Ok(None) };
         Ok(Some((key, self.next_value_seed(value)?)))

@@ -59,13 +59,22 @@ pub(crate) fn name_of<T: DeserializeOwned>() -> Option<Name> {
     probe(deserialize::<T>, Form::Compact, &[]).name.get()
 }
 
-fn deserialize<T: DeserializeOwned>(probe: Probe<'_>) {
+pub(super) fn deserialize<T: DeserializeOwned>(probe: Probe<'_>) {
     drop(T::deserialize(probe));
 }
 
 fn probe(deserialize: fn(Probe<'_>), form: Form, path: &[Step]) -> Findings {
+    probe_with(deserialize, form, false, path)
+}
+
+pub(super) fn probe_with(
+    deserialize: fn(Probe<'_>),
+    form: Form,
+    stops_at_newtypes: bool,
+    path: &[Step],
+) -> Findings {
     let attempt = |sample_variant| {
-        let findings = Findings { form, sample_variant, ..Findings::default() };
+        let findings = Findings { form, sample_variant, stops_at_newtypes, ..Findings::default() };
         // A type may unwrap the probe's error. What it has asked for until then still holds.
         drop(catch_unwind(AssertUnwindSafe(|| deserialize(Probe::new(path, &findings)))));
         Findings { variants: untagged::take(), ..findings }
@@ -208,7 +217,7 @@ impl Tracer {
     }
 }
 
-fn then(path: &[Step], step: Step) -> Vec<Step> {
+pub(super) fn then(path: &[Step], step: Step) -> Vec<Step> {
     [path, &[step]].concat()
 }
 

@@ -1,0 +1,147 @@
+//! Whether a shared reference can change what a value stores. Rust has no trait for that, so the type is [probed](super::probe).
+//!
+//! A hand-written `Deserialize` may put what it reads behind a lock. So only known types count, and those that serde derives of them.
+
+use std::any::{TypeId, type_name};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use memchr::memmem;
+use serde::de::DeserializeOwned;
+
+use super::layout::Kind;
+use super::probe::{Asked, Findings, Name, Probe, Step};
+use super::trace::{deserialize, probe_with, then};
+use crate::assumptions::{contents_of_option, is_derived_visitor, is_immutable_path, without_pointers};
+use crate::cbor::{self, Form};
+use crate::memo::{self, Memo};
+
+/// Whether the `T` with this encoding is known to have no `Mutex`, `Cell` or atomic, at any depth. A doubt gives `false`.
+#[must_use]
+pub fn is_immutable<T: DeserializeOwned + 'static>(cbor: &[u8]) -> bool {
+    lacks_doubts(TypeId::of::<T>(), type_name::<T>(), deserialize::<T>, cbor)
+}
+
+fn lacks_doubts(type_id: TypeId, name: Name, deserialize: fn(Probe<'_>), cbor: &[u8]) -> bool {
+    // The encoded names of the variants that a value must lack. `None` if no value of the type is known to be immutable.
+    thread_local!(static DOUBTS: Memo<Option<Rc<[Vec<u8>]>>> = const { Memo::new() });
+
+    let variants = memo::get_or_insert(&DOUBTS, (type_id, 0), || {
+        let mut search = Search::new(deserialize);
+        search.is_immutable(name, &[]).then_some(())?;
+        search.doubted_variants.iter().map(|name| cbor::encode(name).ok()).collect()
+    });
+    // A text that equals such a name only costs time.
+    variants.is_some_and(|variants| variants.iter().all(|name| memmem::find(cbor, name).is_none()))
+}
+
+struct Search {
+    deserialize: fn(Probe<'_>),
+    /// The types that are immutable, if those are that are still being searched. That assumption ends a recursion.
+    assumed: Vec<Name>,
+    doubted_types: BTreeSet<Name>,
+    /// A shared reference cannot change a variant. So an enum is immutable while it has none of these.
+    doubted_variants: BTreeSet<Name>,
+}
+
+impl Search {
+    fn new(deserialize: fn(Probe<'_>)) -> Self {
+        Self {
+            deserialize,
+            assumed: Vec::new(),
+            doubted_types: BTreeSet::new(),
+            doubted_variants: BTreeSet::new(),
+        }
+    }
+
+    fn probe(&self, path: &[Step]) -> Findings {
+        probe_with(self.deserialize, Form::Readable, true, path)
+    }
+
+    /// `declared` is the type at the end of `path`.
+    fn is_immutable(&mut self, declared: Name, path: &[Step]) -> bool {
+        let name = without_pointers(declared);
+        if paths(name).all(is_immutable_path) || self.assumed.contains(&name) {
+            return true;
+        } else if self.doubted_types.contains(name) {
+            return false;
+        }
+        let earlier = self.assumed.len();
+        self.assumed.push(name);
+        let is_immutable = self.search(name, path);
+        if !is_immutable {
+            self.assumed.truncate(earlier);
+            self.doubted_types.insert(name);
+        }
+        is_immutable
+    }
+
+    fn search(&mut self, name: Name, path: &[Step]) -> bool {
+        if let Some(contents) = contents_of_option(name) {
+            return self.is_immutable(contents, &then(path, Step::Position(0)));
+        }
+        let findings = self.probe(path);
+        // A collection reports its own changes.
+        if findings.collection.get().is_some_and(|(collection, _)| collection == name) {
+            return true;
+        }
+        let Some(asked @ Asked { by: Some((visitor, value)), .. }) = findings.asked.get() else {
+            return false;
+        };
+        let is_container = name.starts_with(['(', '[']) || paths(name).take(1).all(is_immutable_path);
+        // If the value has another type, other code converts it.
+        if value != name || !(is_container || is_derived_visitor(visitor)) {
+            return false;
+        }
+        let Some(bytes) = self.immutable_parts(asked, path) else { return false };
+        // A hand-written `Serialize` could store a field that `Deserialize` skips.
+        let has_all_fields = findings
+            .layout
+            .get()
+            .is_some_and(|layout| layout.size() <= bytes.next_multiple_of(layout.align()));
+        is_container || asked.kind == Kind::Enum || has_all_fields
+    }
+
+    /// The size of all its elements or fields, if each is immutable.
+    fn immutable_parts(&mut self, asked: Asked, path: &[Step]) -> Option<usize> {
+        let steps: Vec<_> = match asked.kind {
+            Kind::Bare | Kind::Unit => Vec::new(),
+            Kind::Struct | Kind::Enum => asked.names.iter().copied().map(Step::Name).collect(),
+            Kind::List | Kind::Map | Kind::Tuple => {
+                (0..asked.kind.arity().unwrap_or(asked.length)).map(Step::Position).collect()
+            }
+            _ => return None,
+        };
+        let mut members = BTreeSet::new();
+        let mut bytes = 0;
+        for step in steps {
+            let path = then(path, step.clone());
+            let findings = self.probe(&path);
+            let part_bytes = match findings.asked.get() {
+                Some(contents @ Asked { by: None, .. }) => self.immutable_parts(contents, &path),
+                _ => findings
+                    .declared
+                    .get()
+                    .and_then(|(name, bytes)| self.is_immutable(name, &path).then_some(bytes)),
+            };
+            let is_alias = findings.member.get().is_some_and(|member| !members.insert(member));
+            match (part_bytes, step) {
+                (Some(_), _) if is_alias => {}
+                (Some(part_bytes), _) => bytes += part_bytes,
+                (None, Step::Name(variant)) if asked.kind == Kind::Enum => {
+                    self.doubted_variants.insert(variant);
+                }
+                (None, _) => return None,
+            }
+        }
+        Some(bytes)
+    }
+}
+
+/// The paths in the name of a type, such as `alloc::vec::Vec` and `u8`.
+fn paths(name: &str) -> impl Iterator<Item = &str> {
+    name.split(|letter| "<>()[],; ".contains(letter)).filter(|path| !path.is_empty())
+}
+
+#[cfg(test)]
+mod tests;
