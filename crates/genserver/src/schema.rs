@@ -23,6 +23,8 @@ pub struct Method {
     pub returns_result: bool,
     /// Encodes its JSON as the server will, or says why that fails.
     pub read: fn(&str) -> Result<Bytes, String>,
+    /// Like `read`, without the encoding, which seldom fails.
+    pub check: fn(&str) -> Result<(), String>,
     /// The offsets of the strings in its JSON that it wants as integers, as [`values::json::quoted_integers`] finds them.
     pub quoted_integers: fn(&str) -> Vec<usize>,
     /// `None` for a message that is written by hand.
@@ -79,6 +81,7 @@ fn described(messages: &Messages, mut descriptions: Descriptions) -> Vec<Method>
             is_call: taken.call,
             returns_result: messages.call(taken.tag, taken.version).is_some_and(|call| call.reply.is_result),
             read: taken.codec.read,
+            check: taken.codec.check,
             quoted_integers: taken.codec.quoted_integers,
             structure: taken.codec.structure,
             description: descriptions.0.remove(&(taken.tag, taken.version)),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::Serialize;
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{DeserializeOwned, DeserializeSeed, Error, IgnoredAny, SeqAccess};
 use serde_json::de::StrRead;
@@ -13,9 +14,12 @@ pub(super) trait Target {
 
     /// Reads the text as the value of the only field.
     fn read_bare(&mut self, text: &str) -> Result<()>;
+
+    /// The message that it has received, with the names of its arguments.
+    fn write(&self) -> Option<String>;
 }
 
-impl<M: DeserializeOwned> Target for Option<M> {
+impl<M: Serialize + DeserializeOwned> Target for Option<M> {
     fn read(&mut self, text: &str) -> Result<()> {
         *self = Some(from_str(text)?);
         Ok(())
@@ -25,6 +29,11 @@ impl<M: DeserializeOwned> Target for Option<M> {
         let mut json = Deserializer::from_str(text);
         *self = Some(M::deserialize(SeqAccessDeserializer::new(OneValue(Some(&mut json))))?);
         json.end()
+    }
+
+    fn write(&self) -> Option<String> {
+        let Some(message) = self else { return None };
+        serde_json::to_string(message).ok()
     }
 }
 

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use netcore::input::quote::shortened;
 use serde::Serialize;
 use values::body::Purpose;
+use values::json::Reading;
 pub(super) use values::json::canonical;
-use values::json::exact::{self, Narrowing};
-use values::json::unknown_argument;
+use values::json::exact::Narrowing;
 use values::signature::{Structure, shape_of};
 
 use super::arguments::{self, Target};
@@ -19,6 +19,9 @@ use crate::remote::body;
 pub(crate) struct Codec {
     /// Reads a message, and gives it encoded; or says why it cannot be read.
     pub(crate) read: fn(&str) -> Result<Bytes, String>,
+    /// Like `read`, without encoding the message.
+    #[cfg(feature = "schema")]
+    pub(crate) check: fn(&str) -> Result<(), String>,
     /// Describes the type's JSON shape.
     pub(super) shape: fn() -> Option<String>,
     /// The same for a tool.
@@ -32,6 +35,8 @@ impl Codec {
     pub(crate) fn of<M: Wire>() -> Self {
         Self {
             read: read::<M>,
+            #[cfg(feature = "schema")]
+            check: check::<M>,
             shape: || Some(shape_of::<M>()),
             structure: Structure::of::<M>,
             #[cfg(feature = "schema")]
@@ -52,6 +57,11 @@ fn read<M: Wire>(text: &str) -> Result<Bytes, String> {
     }
 }
 
+#[cfg(feature = "schema")]
+fn check<M: Wire>(text: &str) -> Result<(), String> {
+    read_exact(text, M::ARGUMENTS, &mut None::<M>, rewrite::<M>)
+}
+
 /// `rewrite` reads a text as the message's type, and writes it again.
 fn read_exact(
     text: &str,
@@ -62,20 +72,19 @@ fn read_exact(
     arguments::read(text, names, message).map_err(|error| shortened(&error.to_string()))?;
     let markers = &text[text.trim_end().len()..];
     let is_from_person = markers.ends_with(JsonRequest::STRICT) && !markers.contains(FROM_PYTHON);
-    exact::check(text, if is_from_person { Narrowing::Rejected } else { Narrowing::Allowed }, &rewrite)?;
-    if markers.contains(JsonRequest::STRICT)
-        && let Some(field) = unknown_argument(text, names.unwrap_or_default(), &rewrite)
-    {
-        return Err(format!("unknown field `{field}`"));
+    let narrowing = if is_from_person { Narrowing::Rejected } else { Narrowing::Allowed };
+    let reading =
+        Reading { text, arguments: names.unwrap_or_default(), write: &|| message.write(), rewrite: &rewrite };
+    match markers.contains(JsonRequest::STRICT) {
+        true => reading.check_whole(narrowing),
+        false => reading.check_exact(narrowing),
     }
-    Ok(())
 }
 
 fn rewrite<M: Wire>(text: &str) -> Option<String> {
     let mut message = None::<M>;
     arguments::read(text, M::ARGUMENTS, &mut message).ok()?;
-    let Some(message) = &message else { unreachable!("it was read") };
-    serde_json::to_string(message).ok()
+    message.write()
 }
 
 /// A reply in JSON, or why it cannot be written.

@@ -1,41 +1,57 @@
 //! One spelling for each JSON value.
 
-use std::collections::BTreeMap;
+use serde::de::IgnoredAny;
 
-use serde_json::value::RawValue;
-
-use super::exact::normalized;
+use super::exact::append_normalized;
+use super::tape::{Part, Tape};
 
 /// One text for all spellings of a JSON value. `None` if it is malformed, or nested too deeply.
 ///
 /// It does not go through `serde_json::Value`, which would round two large numbers to the same float.
 #[must_use]
 pub fn canonical(text: &str) -> Option<String> {
-    spelled(serde_json::from_str(text).ok()?, DEPTH_MAX)
+    let IgnoredAny = serde_json::from_str(text).ok()?;
+    let mut spelled = String::with_capacity(text.len());
+    append(Tape::of(text)?.root(), DEPTH_MAX, &mut spelled)?;
+    Some(spelled)
 }
 
-fn spelled(value: &RawValue, depth: usize) -> Option<String> {
-    let (text, depth) = (value.get(), depth.checked_sub(1)?);
+fn append(value: Part<'_>, depth: usize, spelled: &mut String) -> Option<()> {
+    let (text, depth) = (value.text(), depth.checked_sub(1)?);
     match text.as_bytes().first()? {
-        b'{' => {
-            let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
-            let field = |(name, value)| {
-                Some(format!("{}:{}", serde_json::to_string(&name).ok()?, spelled(value, depth)?))
-            };
-            Some(format!("{{{}}}", fields.into_iter().map(field).collect::<Option<Vec<_>>>()?.join(",")))
+        b'{' | b'[' => {
+            let is_object = value.is_object();
+            spelled.push(if is_object { '{' } else { '[' });
+            for (nth, part) in value.parts().enumerate() {
+                if nth > 0 {
+                    spelled.push(',');
+                }
+                if is_object {
+                    append_string(part.key(), spelled)?;
+                    spelled.push(':');
+                }
+                append(part, depth, spelled)?;
+            }
+            spelled.push(if is_object { '}' } else { ']' });
         }
-        b'[' => {
-            let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
-            let items: Option<Vec<_>> = items.into_iter().map(|item| spelled(item, depth)).collect();
-            Some(format!("[{}]", items?.join(",")))
-        }
-        b'"' => serde_json::to_string(&serde_json::from_str::<String>(text).ok()?).ok(),
-        b'-' | b'0'..=b'9' => normalized(text),
-        _ => Some(text.to_owned()),
+        b'"' => append_string(text, spelled)?,
+        b'-' | b'0'..=b'9' => append_normalized(text, spelled)?,
+        _ => spelled.push_str(text),
     }
+    Some(())
 }
 
-/// Each level reads its text again, so this bounds the time as well as the stack.
+/// serde_json escapes only what every JSON text must escape.
+fn append_string(quoted: &str, spelled: &mut String) -> Option<()> {
+    if quoted.contains('\\') {
+        spelled.push_str(&serde_json::to_string(&serde_json::from_str::<String>(quoted).ok()?).ok()?);
+    } else {
+        spelled.push_str(quoted);
+    }
+    Some(())
+}
+
+/// It bounds the stack. Stored hashes depend on which texts have a form.
 const DEPTH_MAX: usize = 64;
 
 #[cfg(test)]

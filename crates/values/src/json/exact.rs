@@ -5,13 +5,17 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::LowerExp;
+use std::fmt::{LowerExp, Write as _};
 use std::str::FromStr;
 
 use netcore::input::quote::shortened;
 use rust_decimal::Decimal;
 use serde::Serialize;
 use serde::de::IgnoredAny;
+
+use super::reading::Reading;
+use super::tape::order;
+use super::tokens::{Token, TokenKind, tokens};
 
 /// Whether an `f32` accepts a fraction that only an `f64` can hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,24 +36,46 @@ pub fn check(
     narrowing: Narrowing,
     rewrite: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(), String> {
+    Reading { text, arguments: &[], write: &|| rewrite(text), rewrite }.check_exact(narrowing)
+}
+
+/// Whether no type can change a text: its numbers are short, and no field is given twice.
+pub(super) fn is_safe(text: &str) -> bool {
+    let mut is_at_risk = false;
+    let fields = check_fields_and(text, |token| {
+        is_at_risk = is_at_risk || Number::of(token.at, token.text).is_some_and(Number::is_at_risk);
+    });
+    fields.is_ok() && !is_at_risk
+}
+
+/// Whether a scalar or a key is no number, or is `written` with the same value.
+pub(super) fn keeps_number<'a>(given: &'a str, written: Option<&'a str>) -> bool {
+    let value = |text| Number::of(0, text).map(Number::normalized);
+    written == Some(given) || value(given).is_none_or(|given| written.and_then(value) == Some(given))
+}
+
+/// Like [`check`], for a text that its type has `written`, or has failed to write.
+pub(super) fn search(
+    text: &str,
+    written: Option<&str>,
+    narrowing: Narrowing,
+    rewrite: &dyn Fn(&str) -> Option<String>,
+) -> Result<(), String> {
     let fields = check_fields(text);
-    if fields.is_ok() && !numbers(text).any(Token::is_at_risk) {
-        return Ok(());
-    }
-    let Some(written) = rewrite(text) else { return fields };
+    let Some(written) = written else { return fields };
     // A `RawValue` keeps both fields.
-    if fields.is_err() && check_fields(&written).is_ok() {
+    if fields.is_err() && check_fields(written).is_ok() {
         return fields;
     }
-    let lost = Vec::from_iter(without(text, &written).into_iter().filter(|token| token.is_at_risk()));
+    let lost = Vec::from_iter(without(text, written).into_iter().filter(|token| token.is_at_risk()));
     if lost.is_empty() {
         return Ok(());
     }
     if let Some(token) = rounded_by_decimal(text, &lost, rewrite) {
         return Err(token.rounding_error());
     }
-    let written = Written::new(&written, text);
-    let is_ignored = |token: Token<'_>| {
+    let written = Written::new(written, text);
+    let is_ignored = |token: Number<'_>| {
         let trial = [&text[..token.at], NONSENSE, &text[token.at + token.text.len()..]].concat();
         rewrite(&trial).is_some_and(|again| !again.contains(NONSENSE))
     };
@@ -67,16 +93,16 @@ pub fn check(
 /// Another field may have the rounded value, so the written numbers do not show this. But a `Decimal` writes a trial value in quotes.
 fn rounded_by_decimal<'a>(
     text: &'a str,
-    lost: &[Token<'a>],
+    lost: &[Number<'a>],
     rewrite: &dyn Fn(&str) -> Option<String>,
-) -> Option<Token<'a>> {
+) -> Option<Number<'a>> {
     let values = BTreeSet::from_iter(lost.iter().map(|token| token.normalized()));
     // Of several equal numbers, any may be the lost one.
-    let is_suspect = |token: &Token<'_>| {
+    let is_suspect = |token: &Number<'_>| {
         !token.is_quoted() && values.contains(&token.normalized()) && token.overflows_decimal()
     };
     let suspects = Vec::from_iter(numbers(text).filter(is_suspect));
-    let reaches_decimal = |suspects: &[Token<'_>]| {
+    let reaches_decimal = |suspects: &[Number<'_>]| {
         let mut trial = String::new();
         let mut copied = 0;
         for token in suspects {
@@ -103,12 +129,15 @@ fn rounded_by_decimal<'a>(
 ///
 /// As for [`check`].
 pub fn check_untyped(text: &str) -> Result<(), String> {
-    check_fields(text)?;
-    let mut fractions = numbers(text).filter(|token| !token.is_quoted() && !token.is_integer());
-    match fractions.find(|token| token.is_at_risk() && !is_shortest_f64(token.text)) {
-        Some(token) => Err(token.rounding_error()),
-        None => Ok(()),
-    }
+    let is_rounded =
+        |number: &Number<'_>| !number.is_integer() && number.is_at_risk() && !is_shortest_f64(number.text);
+    let mut rounded = None;
+    check_fields_and(text, |token| {
+        if rounded.is_none() && token.kind == TokenKind::Word {
+            rounded = Number::of(token.at, token.text).filter(is_rounded);
+        }
+    })?;
+    rounded.map_or(Ok(()), |number| Err(number.rounding_error()))
 }
 
 /// Checks a text that is stored as it is.
@@ -133,17 +162,26 @@ pub fn float<F: FromStr + LowerExp>(number: &str) -> Option<F> {
 
 /// The significant digits of a number, and a power of ten.
 pub(crate) fn normalized(text: &str) -> Option<String> {
+    let mut normalized = String::with_capacity(text.len() + 4);
+    append_normalized(text, &mut normalized).map(|()| normalized)
+}
+
+/// Appends what [`normalized`] returns.
+pub(super) fn append_normalized(text: &str, normalized: &mut String) -> Option<()> {
     let (sign, text) = text.strip_prefix('-').map_or(("", text), |magnitude| ("-", magnitude));
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let digits = format!("{whole}{fraction}");
-    let kept = digits.trim_end_matches('0');
-    if kept.is_empty() {
-        return Some("0".to_owned());
+    let tail = fraction.trim_end_matches('0');
+    let head = if tail.is_empty() { whole.trim_end_matches('0') } else { whole };
+    if head.is_empty() && tail.is_empty() {
+        normalized.push('0');
+        return Some(());
     }
-    let shift = i64::try_from(whole.len()).ok()? - i64::try_from(kept.len()).ok()?;
+    let shift = i64::try_from(whole.len()).ok()? - i64::try_from(head.len() + tail.len()).ok()?;
     let exponent = exponent.parse::<i64>().ok()?.checked_add(shift)?;
-    Some(format!("{sign}{}e{exponent}", kept.trim_start_matches('0')))
+    let head = head.trim_start_matches('0');
+    normalized.extend([sign, head, if head.is_empty() { tail.trim_start_matches('0') } else { tail }, "e"]);
+    write!(normalized, "{exponent}").ok()
 }
 
 fn significant_digits(number: &str) -> usize {
@@ -158,30 +196,44 @@ fn is_shortest_f64(number: &str) -> bool {
     serde_json::to_string(&float).is_ok_and(is_wanted) || is_wanted(format!("{float:e}"))
 }
 
-fn check_fields(text: &str) -> Result<(), String> {
-    // Each object is known by its position.
-    let mut objects = Vec::new();
-    let mut fields = BTreeSet::new();
-    let mut previous = "";
+pub(super) fn check_fields(text: &str) -> Result<(), String> {
+    check_fields_and(text, |_| {})
+}
+
+/// Fails for the first field that repeats a name. In the same pass it visits each key and each scalar.
+fn check_fields_and<'a>(text: &'a str, mut visit: impl FnMut(Token<'a>)) -> Result<(), String> {
+    // The names and offsets of the fields of all open objects, and where those of each one begin.
+    let mut fields = Vec::<(Cow<'a, str>, usize)>::new();
+    let mut starts = Vec::new();
+    let mut repeated = None::<(usize, String)>;
     for token in tokens(text) {
-        match token.text {
-            "{" => objects.push(token.at),
-            "}" => objects.truncate(objects.len().saturating_sub(1)),
-            ":" => {
-                let name = match previous.contains('\\') {
-                    true => {
-                        Cow::Owned(serde_json::from_str(previous).unwrap_or_else(|_| previous.to_owned()))
+        match token.kind {
+            TokenKind::Open => starts.push(fields.len()),
+            TokenKind::Close => {
+                let start = starts.pop().unwrap_or_default();
+                fields[start..].sort_by(|one, other| order(one.0.as_bytes(), other.0.as_bytes()));
+                for [(earlier, _), (name, at)] in fields[start..].array_windows() {
+                    if earlier == name && repeated.as_ref().is_none_or(|(first, _)| at < first) {
+                        repeated = Some((*at, shortened(name)));
                     }
-                    false => Cow::Borrowed(previous.trim_matches('"')),
-                };
-                if let Some((_, name)) = fields.replace((objects.last().copied(), name)) {
-                    return Err(format!("duplicate field `{}`", shortened(&name)));
                 }
+                fields.truncate(start);
             }
-            other => previous = other,
+            TokenKind::Key => {
+                fields.push((name_of(token.text), token.at));
+                visit(token);
+            }
+            TokenKind::Text | TokenKind::Word => visit(token),
         }
     }
-    Ok(())
+    repeated.map_or(Ok(()), |(_, name)| Err(format!("duplicate field `{name}`")))
+}
+
+fn name_of(key: &str) -> Cow<'_, str> {
+    match key.contains('\\') {
+        true => Cow::Owned(serde_json::from_str(key).unwrap_or_else(|_| key.to_owned())),
+        false => Cow::Borrowed(&key[1..key.len() - 1]),
+    }
 }
 
 /// The numbers that a type has written. They are not compared by path, because aliases, sets and arguments by position move them.
@@ -201,15 +253,15 @@ impl Written {
         let mut new_decimals = Vec::from_iter(decimals.filter_map(|token| token.value()));
         new_decimals.sort_by(f64::total_cmp);
         Self {
-            all: numbers(written).filter_map(Token::normalized).collect(),
-            new: new.into_iter().filter_map(Token::normalized).collect(),
+            all: numbers(written).filter_map(Number::normalized).collect(),
+            new: new.into_iter().filter_map(Number::normalized).collect(),
             new_decimals,
             has_null: tokens(written).any(|token| token.text == "null"),
         }
     }
 
     /// Whether a number that was not written again has been rounded. A type may also convert it, such as seconds to a date.
-    fn has_rounded(&self, lost: Token<'_>, narrowing: Narrowing) -> bool {
+    fn has_rounded(&self, lost: Number<'_>, narrowing: Narrowing) -> bool {
         let (Some(long), Some(exact)) = (lost.value(), lost.normalized()) else { return true };
         if self.has_decimal_near(long) {
             return true;
@@ -246,7 +298,7 @@ impl Written {
 }
 
 /// The numbers of `text` that are left when each number of `other` has cancelled an equal one.
-fn without<'a>(text: &'a str, other: &'a str) -> Vec<Token<'a>> {
+fn without<'a>(text: &'a str, other: &'a str) -> Vec<Number<'a>> {
     let mut left = Vec::from_iter(numbers(text));
     let mut others = Vec::from_iter(numbers(other));
     // Usually they have kept their order and spelling.
@@ -264,14 +316,32 @@ fn without<'a>(text: &'a str, other: &'a str) -> Vec<Token<'a>> {
     left
 }
 
-/// A string with its quotes, a number, a word, or punctuation.
+/// A number, or a string with its quotes that spells one.
 #[derive(Clone, Copy)]
-struct Token<'a> {
-    at: usize,
+pub(super) struct Number<'a> {
+    pub(super) at: usize,
     text: &'a str,
 }
 
-impl<'a> Token<'a> {
+impl<'a> Number<'a> {
+    /// `text` is a value or a key of well-formed JSON.
+    #[inline]
+    fn of(at: usize, text: &'a str) -> Option<Self> {
+        let number = Self { at, text };
+        let is_number = match text.as_bytes() {
+            [b'-' | b'0'..=b'9', ..] => true,
+            [b'"', contents @ .., b'"'] => {
+                contents
+                    .iter()
+                    .all(|byte| matches!(byte, b'0'..=b'9' | b'_' | b'.' | b'+' | b'-' | b'e' | b'E'))
+                    && number.digits().ends_with(|last: char| last.is_ascii_digit())
+                    && number.value().is_some()
+            }
+            _ => false,
+        };
+        is_number.then_some(number)
+    }
+
     fn is_quoted(self) -> bool {
         self.text.starts_with('"')
     }
@@ -281,24 +351,26 @@ impl<'a> Token<'a> {
     }
 
     /// A `Decimal` ignores underscores.
-    fn number(self) -> Cow<'a, str> {
+    fn digits(self) -> Cow<'a, str> {
+        if !self.is_quoted() {
+            return self.text.into();
+        }
         let text = self.text.trim_matches(['"', '+']);
-        let is_grouped = text.bytes().all(|byte| b"0123456789_.+-eE".contains(&byte)) && text.contains('_');
-        if is_grouped { text.replace('_', "").into() } else { text.into() }
+        if text.contains('_') { text.replace('_', "").into() } else { text.into() }
     }
 
     fn value(self) -> Option<f64> {
-        self.number().parse().ok()
+        self.digits().parse().ok()
     }
 
     fn normalized(self) -> Option<String> {
-        normalized(&self.number())
+        normalized(&self.digits())
     }
 
     /// Every type that accepts a short number holds it.
     fn is_at_risk(self) -> bool {
         let safe = if self.is_quoted() { f64::DIGITS } else { f32::DIGITS };
-        self.number().len() > safe as usize || self.text.contains(['e', 'E'])
+        self.digits().len() > safe as usize || self.text.contains(['e', 'E'])
     }
 
     /// Whether a `Decimal` accepts it, and keeps only some of its digits.
@@ -317,38 +389,8 @@ impl<'a> Token<'a> {
 }
 
 /// The numbers of a text, also those in quotes.
-fn numbers(json: &str) -> impl Iterator<Item = Token<'_>> {
-    tokens(json).filter(|token| {
-        token.number().ends_with(|last: char| last.is_ascii_digit()) && token.value().is_some()
-    })
-}
-
-/// serde_json has checked the syntax, but does not show how a number is spelt.
-fn tokens(json: &str) -> impl Iterator<Item = Token<'_>> {
-    let mut rest = json;
-    std::iter::from_fn(move || {
-        rest = rest.trim_ascii_start();
-        let length = match rest.as_bytes() {
-            [] => return None,
-            [b'"', contents @ ..] => string_length(contents)? + 2,
-            word => word.iter().take_while(|byte| !b",:[]{} \t\r\n".contains(byte)).count().max(1),
-        };
-        let token = Token { at: json.len() - rest.len(), text: &rest[..length] };
-        rest = &rest[length..];
-        Some(token)
-    })
-}
-
-/// The bytes before the closing quote.
-fn string_length(contents: &[u8]) -> Option<usize> {
-    let mut length = 0;
-    loop {
-        length += match contents.get(length)? {
-            b'"' => return Some(length),
-            b'\\' => 2,
-            _ => 1,
-        };
-    }
+pub(super) fn numbers(json: &str) -> impl Iterator<Item = Number<'_>> {
+    tokens(json).filter_map(|token| Number::of(token.at, token.text))
 }
 
 /// A type that reads a field either rejects this value or writes it again.

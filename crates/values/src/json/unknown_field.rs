@@ -7,22 +7,27 @@ use netcore::input::quote::shortened;
 use serde_json::value::Index;
 use serde_json::{Value, json};
 
+use super::reading::Kept;
+
 /// The path of a field in `text` that a type ignores, unless it is null. `rewrite` reads a text as that type, and writes it again.
+pub fn unknown_field(text: &str, rewrite: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+    let written = rewrite(text).filter(|written| !Kept::of(text, written, &[]).fields)?;
+    search(text, &written, &[], rewrite)
+}
+
+/// Like [`unknown_field`], for a message with these arguments. It is `written` with their names, which `text` may omit.
 ///
 /// serde reports no ignored field of a flattened or tagged part. So each field that is not written again gets a nonsense value.
 /// A type notices that if it reads the field under an alias, or has only omitted its default.
-pub fn unknown_field(text: &str, rewrite: &dyn Fn(&str) -> Option<String>) -> Option<String> {
-    unknown_argument(text, &[], rewrite)
-}
-
-/// Like [`unknown_field`], for a message with these arguments. It is written with their names, which `text` may omit.
-pub fn unknown_argument(
+pub(super) fn search(
     text: &str,
+    written: &str,
     arguments: &[&str],
     rewrite: &dyn Fn(&str) -> Option<String>,
 ) -> Option<String> {
     let rewritten = |text: &str| serde_json::from_str::<Value>(&rewrite(text)?).ok();
-    let (mut given, written) = (serde_json::from_str(text).ok()?, rewritten(text)?);
+    let mut given: Value = serde_json::from_str(text).ok()?;
+    let written: Value = serde_json::from_str(written).ok()?;
     shrink_numbers(&mut given);
     let is_ignored = |path: &Path<'_>| {
         let mut trial = given.clone();

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use crate::assumptions::RAW_JSON;
 use crate::cbor::{self, Form};
-use crate::json::{self, exact};
+use crate::json::{self, TokenKind, exact};
 use crate::keys::tool_keys;
 
 /// Any stored value, for tools that do not have its type. It is displayed as JSON, and parsed from JSON.
@@ -70,8 +70,11 @@ impl Value {
     pub fn parse_exact(json: &str) -> Result<Self, ValueError> {
         let invalid = |error: serde_json::Error| ValueError(error.to_string());
         // This one limits the depth.
-        serde_json::from_str::<Tree>(json).map_err(invalid)?;
+        let tree = serde_json::from_str(json).map_err(invalid)?;
         exact::check_untyped(json).map_err(ValueError)?;
+        if !has_long_integer(json) {
+            return Ok(Self::of_tree(tree));
+        }
         let tree = Tree::of_json(serde_json::from_str(json).map_err(invalid)?);
         tree.map(Self::of_tree).ok_or_else(|| ValueError("an integer has more than 128 bits".to_owned()))
     }
@@ -230,11 +233,8 @@ impl FromStr for Value {
 
 /// serde_json would round it to a float.
 fn has_long_integer(json: &str) -> bool {
-    let unescaped = json.replace("\\\\", "").replace("\\\"", "");
-    let words =
-        unescaped.split('"').step_by(2).flat_map(|outside| outside.split(|c| ",:[]{} \t\r\n".contains(c)));
-    let mut integers =
-        words.filter(|word| !word.is_empty() && word.bytes().all(|c| c == b'-' || c.is_ascii_digit()));
+    let words = json::tokens(json).filter(|token| token.kind == TokenKind::Word).map(|token| token.text);
+    let mut integers = words.filter(|word| word.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit()));
     integers.any(|word| word.parse::<u64>().is_err() && word.parse::<i64>().is_err())
 }
 
@@ -303,26 +303,44 @@ impl fmt::Display for Tree {
         if let Some(json) = self.raw_json() {
             return formatter.write_str(json.get());
         }
-        let comma = |at| if at == 0 { "" } else { "," };
         match self {
             Self::List(items) => {
                 formatter.write_char('[')?;
-                items
-                    .iter()
-                    .enumerate()
-                    .try_for_each(|(at, item)| write!(formatter, "{}{item}", comma(at)))?;
+                for (at, item) in items.iter().enumerate() {
+                    if at > 0 {
+                        formatter.write_char(',')?;
+                    }
+                    fmt::Display::fmt(item, formatter)?;
+                }
                 formatter.write_char(']')
             }
             Self::Map(entries) => {
                 formatter.write_char('{')?;
                 for (at, (key, value)) in entries.iter().enumerate() {
-                    write!(formatter, "{}{}:{value}", comma(at), Self::Text(key.name()))?;
+                    if at > 0 {
+                        formatter.write_char(',')?;
+                    }
+                    match key {
+                        Self::Text(name) => write_quoted(name, formatter)?,
+                        other => write_quoted(&other.name(), formatter)?,
+                    }
+                    formatter.write_char(':')?;
+                    fmt::Display::fmt(value, formatter)?;
                 }
                 formatter.write_char('}')
             }
+            Self::Text(text) => write_quoted(text, formatter),
             scalar => formatter.write_str(&serde_json::to_string(scalar).map_err(|_| fmt::Error)?),
         }
     }
+}
+
+/// As serde_json writes it. Only a text with escapes is copied.
+fn write_quoted(text: &str, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+    if text.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\')) {
+        return formatter.write_str(&serde_json::to_string(text).map_err(|_| fmt::Error)?);
+    }
+    ["\"", text, "\""].into_iter().try_for_each(|part| formatter.write_str(part))
 }
 
 impl Serialize for Tree {
@@ -421,6 +439,14 @@ mod tests {
         let shown = format!(r#"[{},{},-1,{{"[1,\"a\\\"\"]":1.5}},[7],null]"#, u128::MAX, i128::MIN);
         assert_eq!(value.to_string(), shown);
         assert_eq!(encode(&value), Ok(encoded));
+    }
+
+    #[test]
+    fn each_character_is_shown_as_serde_json_writes_it() {
+        for character in '\0'..='\u{100}' {
+            let json = serde_json::json!({format!("a{character}"): [character, character]}).to_string();
+            assert_eq!(Value::parse_exact(&json).unwrap().to_string(), json);
+        }
     }
 
     #[test]
