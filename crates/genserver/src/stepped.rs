@@ -100,9 +100,15 @@ pub struct SteppedReply {
     node: NodeId,
     reply_type: ReplyType,
     signature: Signature,
+    translated: Option<Box<Tagged>>,
 }
 
 impl SteppedReply {
+    /// For a call in JSON, the message that was staged, as [`Stepped::translate`] returns it. `None` from the second time on.
+    pub fn take_translated(&mut self) -> Option<Tagged> {
+        self.translated.take().map(|translated| *translated)
+    }
+
     /// The signature of the reply to a [signed call](Stepped::stage_signed_call), once it was ready. Empty for JSON, and for a bare reply.
     #[must_use]
     pub fn signature(&self) -> &Signature {
@@ -326,6 +332,7 @@ impl<S: GenServer> Stepped<S> {
             node: self.process.system.node().clone(),
             reply_type,
             signature: Signature::default(),
+            translated: translated.map(Box::new),
         })
     }
 
