@@ -15,7 +15,7 @@ use crate::openapi::Operation;
 use crate::problem::{Executed, Problem};
 use crate::query;
 use crate::request::{Request, well_formed};
-use crate::servers::{answer, describe_reply, docs, read_message};
+use crate::servers::{answer, describe_reply, docs, explained, read_message};
 
 /// A method, and the form of each argument.
 struct Read {
@@ -66,7 +66,8 @@ async fn serve<S>(servers: Durable<S>, read: Arc<Read>, mut request: Request) ->
                 format!("`{}` changes its state through `&self`: give it `&mut self`", read.method.tag);
             Err(Problem::internal(Executed::No).logging(&cause))
         }
-        reply => answer(&read.method, reply?),
+        Err(error) => Err(explained(error, &read.method, &request)),
+        Ok(reply) => answer(&read.method, reply),
     }
 }
 

@@ -12,6 +12,7 @@ use http_body_util::BodyExt;
 use netkernel::input::quote::shortened;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use values::json::{TokenKind, tokens};
 
 use crate::connections::Spare;
 use crate::int64::{self, Int64, Search, Shapes};
@@ -227,15 +228,11 @@ pub(crate) fn well_formed(bytes: &[u8]) -> Result<&str, Problem> {
 fn depth(json: &str) -> usize {
     let mut deepest = 0;
     let mut open = 0_usize;
-    let mut is_in_string = false;
-    let mut bytes = json.bytes();
-    while let Some(byte) = bytes.next() {
-        match (byte, is_in_string) {
-            (b'"', _) => is_in_string = !is_in_string,
-            (b'\\', true) => _ = bytes.next(),
-            (b'[' | b'{', false) => open += 1,
-            (b']' | b'}', false) => open = open.saturating_sub(1),
-            _ => {}
+    for token in tokens(json) {
+        match token.kind {
+            TokenKind::Open => open += 1,
+            TokenKind::Close => open = open.saturating_sub(1),
+            TokenKind::Key | TokenKind::Text | TokenKind::Word => {}
         }
         deepest = deepest.max(open);
     }

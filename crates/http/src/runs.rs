@@ -10,8 +10,8 @@ use netkernel::host;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use values::json::exact::{self, Narrowing};
-use values::json::{check_finite, quoted_integers, unknown_field};
+use values::json::exact::Narrowing;
+use values::json::{Reading, check_finite, quoted_integers};
 use workflow::names::{Flow, Signal, View};
 use workflow::{Command, Error, Payload, Progress, Run, Status, Updates, Workflows};
 
@@ -138,13 +138,19 @@ impl Api {
 }
 
 /// Fails unless the JSON is a `T` with all its fields and digits.
-pub(crate) fn exact_value<T: Serialize + DeserializeOwned>(text: &str) -> Result<Value, Problem> {
-    serde_json::from_str::<T>(text).map_err(Problem::invalid_value)?;
+fn exact_value<T: Serialize + DeserializeOwned>(text: &str) -> Result<Value, Problem> {
+    let typed: T = serde_json::from_str(text).map_err(Problem::invalid_value)?;
+    exact_value_of::<T>(text, &|| serde_json::to_string(&typed).ok())
+}
+
+/// Like [`exact_value`], for JSON that a `T` has read already. `write` writes that value.
+pub(crate) fn exact_value_of<T: Serialize + DeserializeOwned>(
+    text: &str,
+    write: &dyn Fn() -> Option<String>,
+) -> Result<Value, Problem> {
     let rewrite = |text: &str| serde_json::to_string(&serde_json::from_str::<T>(text).ok()?).ok();
-    exact::check(text, Narrowing::Rejected, &rewrite).map_err(Problem::invalid_value)?;
-    if let Some(field) = unknown_field(text, &rewrite) {
-        return Err(Problem::invalid_value(format_args!("unknown field `{field}`")));
-    }
+    let reading = Reading { text, arguments: &[], write, rewrite: &rewrite };
+    reading.check_whole(Narrowing::Rejected).map_err(Problem::invalid_value)?;
     Value::parse_exact(text).map_err(Problem::invalid_value)
 }
 

@@ -123,11 +123,12 @@ impl Api {
 
 async fn call<S>(servers: Durable<S>, method: Arc<Method>, request: Request) -> Answer {
     let (message, server) = (read_message(&method, &request)?, servers.key(&request.key));
+    let explain = |error| explained(error, &method, &request);
     if !method.is_call {
-        configured(server.cast_json(JsonCast(message)), &request).await?;
+        configured(server.cast_json(JsonCast(message)), &request).await.map_err(explain)?;
         return Ok(StatusCode::ACCEPTED.into_response());
     }
-    answer(&method, configured(server.call_json(message), &request).await?)
+    answer(&method, configured(server.call_json(message), &request).await.map_err(explain)?)
 }
 
 pub(crate) fn answer(method: &Method, reply: Result<String, JsonFailure>) -> Answer {
@@ -140,10 +141,28 @@ pub(crate) fn answer(method: &Method, reply: Result<String, JsonFailure>) -> Ans
 }
 
 pub(crate) fn read_message(method: &Method, request: &Request) -> Result<JsonRequest, Problem> {
+    read_by(method, request, &method.check)
+}
+
+/// Only the leader encodes a message. If the store has rejected one that cannot be encoded, its client learns that reason.
+pub(crate) fn explained(error: durable::Error, method: &Method, request: &Request) -> Problem {
+    if error.executed() == netkernel::Executed::No
+        && let Err(problem) = read_by(method, request, &|text| (method.read)(text).map(drop))
+    {
+        return problem;
+    }
+    error.into()
+}
+
+fn read_by(
+    method: &Method,
+    request: &Request,
+    check: &dyn Fn(&str) -> Result<(), String>,
+) -> Result<JsonRequest, Problem> {
     request.read(method.quoted_integers, &|body| {
         let text = [body, JsonRequest::STRICT].concat();
         // Outside the scope of a system no address can be read, so an argument cannot point at another tenant's key.
-        (method.read)(&text).map_err(Problem::invalid_value)?;
+        check(&text).map_err(Problem::invalid_value)?;
         Ok(JsonRequest { tag: method.tag.to_owned(), version: Some(method.version), text })
     })
 }

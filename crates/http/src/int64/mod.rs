@@ -11,6 +11,7 @@ use std::ops::Range;
 use axum::http::Uri;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
+use values::json::{TokenKind, tokens};
 
 pub(crate) use self::shapes::Shapes;
 use crate::endpoint::Answer;
@@ -114,13 +115,21 @@ pub(crate) async fn quote_response(response: Response, int64: Int64, shapes: &Sh
 
 /// `wide` returns the offsets of the integers that have 64 bits or more by their schema.
 pub(crate) fn in_form(json: String, int64: Int64, wide: impl FnOnce(&str) -> BTreeSet<usize>) -> String {
-    let has_long_number =
-        || json.as_bytes().split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() > SAFE_DIGITS);
     match int64 {
         Int64::String => quoted(&json, &wide(&json)),
-        Int64::Safe if has_long_number() => quoted(&json, &BTreeSet::new()),
+        Int64::Safe if has_long_number(&json) => quoted(&json, &BTreeSet::new()),
         Int64::Safe | Int64::Number => json,
     }
+}
+
+/// Whether more than [`SAFE_DIGITS`] digits follow each other. Such a run covers one of the few bytes that are tested first.
+fn has_long_number(json: &str) -> bool {
+    let is_digit = |byte: &&u8| byte.is_ascii_digit();
+    (0..json.len()).step_by(SAFE_DIGITS + 1).any(|at| {
+        let (before, after) = json.as_bytes().split_at(at);
+        let later = after.iter().take_while(is_digit).count();
+        later > 0 && later + before.iter().rev().take_while(is_digit).count() > SAFE_DIGITS
+    })
 }
 
 /// Quotes the integers at these offsets, and any other that JavaScript would round.
@@ -149,34 +158,17 @@ fn edited(json: &str, replacement: impl Fn(Range<usize>) -> Option<String>) -> S
 
 /// The places of the values in well-formed JSON that are integers, with or without quotes.
 fn integers(json: &str) -> impl Iterator<Item = Range<usize>> {
-    tokens(json).filter(|place| {
-        let integer = json[place.clone()].trim_matches('"');
-        let is_integer = match integer.strip_prefix('-').unwrap_or(integer).as_bytes() {
-            [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
-            _ => integer == "0",
-        };
-        is_integer && !json[place.end..].trim_ascii_start().starts_with(':')
-    })
+    let integers = tokens(json).filter(|token| token.kind != TokenKind::Key && is_integer(token.text));
+    integers.map(|token| token.at..token.at + token.text.len())
 }
 
-/// The places of its strings, numbers and words.
-fn tokens(json: &str) -> impl Iterator<Item = Range<usize>> {
-    let is_separator = |byte: &u8| b",:[]{} \t\r\n".contains(byte);
-    let bytes = json.as_bytes();
-    let mut end = 0;
-    std::iter::from_fn(move || {
-        let start = end + bytes[end..].iter().position(|byte| !is_separator(byte))?;
-        end = start + 1;
-        if bytes[start] == b'"' {
-            while *bytes.get(end)? != b'"' {
-                end += if bytes[end] == b'\\' { 2 } else { 1 };
-            }
-            end += 1;
-        } else {
-            end += bytes[end..].iter().take_while(|byte| !is_separator(byte)).count();
-        }
-        Some(start..end)
-    })
+/// With or without quotes.
+fn is_integer(value: &str) -> bool {
+    let integer = value.trim_matches('"');
+    match integer.strip_prefix('-').unwrap_or(integer).as_bytes() {
+        [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
+        _ => integer == "0",
+    }
 }
 
 /// JavaScript's `Number.MAX_SAFE_INTEGER`.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
-use serde_json::value::RawValue;
+use values::json::{Part, Tape};
 
 use super::formats::{has_type, is_wide};
+use super::is_integer;
 
 /// The schemas of one endpoint. Its methods return offsets into a text.
 #[derive(Default)]
@@ -19,11 +20,10 @@ pub(crate) struct Shapes {
 
 struct Search<'a> {
     document: &'a Value,
-    text: &'a str,
+    /// The schemas that the references so far have led to.
+    references: BTreeMap<&'a str, Option<&'a Value>>,
     offsets: BTreeSet<usize>,
 }
-
-type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
 impl Shapes {
     pub(super) fn in_request(&self, json: &str) -> BTreeSet<usize> {
@@ -39,55 +39,58 @@ impl Shapes {
     }
 
     fn find(&self, text: &str, schema: &Value) -> BTreeSet<usize> {
-        let mut search = Search { document: &self.document, text, offsets: BTreeSet::new() };
-        search.visit(text.trim_ascii(), vec![schema]);
+        let mut search =
+            Search { document: &self.document, references: BTreeMap::new(), offsets: BTreeSet::new() };
+        // A type without a schema is any JSON.
+        if schema.as_object().is_some_and(|keywords| !keywords.is_empty())
+            && let Some(tape) = Tape::of(text)
+        {
+            search.visit(tape.root(), vec![schema]);
+        }
         search.offsets
     }
 }
 
 impl<'a> Search<'a> {
-    /// `value` is a slice of the text, and any of the schemas may describe it.
-    fn visit(&mut self, value: &'a str, schemas: Vec<&'a Value>) {
+    /// Any of the schemas may describe the value.
+    fn visit(&mut self, value: Part<'_>, schemas: Vec<&'a Value>) {
         if schemas.is_empty() {
             return;
         }
-        let fields =
-            value.starts_with('{').then(|| serde_json::from_str::<Fields<'_>>(value).unwrap_or_default());
-        let schemas = self.expanded(schemas, fields.as_ref());
-        if let Some(fields) = fields {
-            for (name, field) in fields {
-                self.visit(
-                    field.get(),
-                    schemas.iter().filter_map(|schema| of_field(schema, &name)).collect(),
-                );
+        let schemas = self.expanded(schemas, value);
+        if value.is_object() {
+            for field in value.parts().filter(|field| may_have_integer(*field)) {
+                let Ok(name) = str::from_utf8(field.name()) else { continue };
+                self.visit(field, schemas.iter().filter_map(|schema| of_field(schema, name)).collect());
             }
-        } else if value.starts_with('[') {
-            let items: Vec<&RawValue> = serde_json::from_str(value).unwrap_or_default();
-            for (position, item) in items.into_iter().enumerate() {
+        } else if value.is_list() {
+            for (position, item) in value.parts().enumerate().filter(|(_, item)| may_have_integer(*item)) {
                 let of_item =
                     |schema: &&'a Value| schema["prefixItems"].get(position).or(schema.get("items"));
-                self.visit(item.get(), schemas.iter().filter_map(of_item).collect());
+                self.visit(item, schemas.iter().filter_map(of_item).collect());
             }
         } else {
-            let stays_string = value.starts_with('"') && schemas.iter().copied().any(takes_any_string);
+            let stays_string = value.text().starts_with('"') && schemas.iter().copied().any(takes_any_string);
             if !stays_string && schemas.into_iter().any(is_wide) {
-                self.offsets.insert(value.as_ptr().addr() - self.text.as_ptr().addr());
+                self.offsets.insert(value.at());
             }
         }
     }
 
-    /// The schemas with their references, their parts, and the variants that an object with these fields can be.
-    fn expanded(&self, mut unvisited: Vec<&'a Value>, fields: Option<&Fields<'_>>) -> Vec<&'a Value> {
+    /// The schemas with their references, their parts, and the variants that the value can be if it is an object.
+    fn expanded(&mut self, mut unvisited: Vec<&'a Value>, value: Part<'_>) -> Vec<&'a Value> {
         let mut schemas: Vec<&Value> = Vec::new();
         while let Some(schema) = unvisited.pop() {
             let is_known = schemas.iter().any(|known| std::ptr::eq(*known, schema));
-            if is_known || fields.is_some_and(|fields| !fits(schema, fields)) {
+            if is_known || (value.is_object() && !fits(schema, value)) {
                 continue;
             }
             schemas.push(schema);
             if let Some(reference) = schema["$ref"].as_str().and_then(|reference| reference.strip_prefix('#'))
             {
-                unvisited.extend(self.document.pointer(&percent_decode_str(reference).decode_utf8_lossy()));
+                let document = self.document;
+                let resolve = || document.pointer(&percent_decode_str(reference).decode_utf8_lossy());
+                unvisited.extend(*self.references.entry(reference).or_insert_with(resolve));
             }
             for keyword in ["allOf", "anyOf", "oneOf"] {
                 unvisited.extend(schema[keyword].as_array().into_iter().flatten());
@@ -97,12 +100,17 @@ impl<'a> Search<'a> {
     }
 }
 
+fn may_have_integer(value: Part<'_>) -> bool {
+    value.is_object() || value.is_list() || is_integer(value.text())
+}
+
 /// Whether an object has the required fields of a schema, and its tag.
-fn fits(schema: &Value, fields: &Fields<'_>) -> bool {
+fn fits(schema: &Value, object: Part<'_>) -> bool {
+    let properties = &schema["properties"];
     schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).all(|name| {
-        let Some(field) = fields.get(name) else { return false };
-        let tag = schema["properties"][name].get("const");
-        tag.is_none_or(|tag| serde_json::from_str::<Value>(field.get()).is_ok_and(|given| given == *tag))
+        let Some(field) = object.field(name.as_bytes()) else { return false };
+        let tag = properties[name].get("const");
+        tag.is_none_or(|tag| serde_json::from_str::<Value>(field.text()).is_ok_and(|given| given == *tag))
     })
 }
 

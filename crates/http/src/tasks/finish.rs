@@ -20,7 +20,7 @@ use crate::endpoint::Answer;
 use crate::openapi::Operation;
 use crate::problem::{Cause, Executed, Problem};
 use crate::request::Request;
-use crate::runs::exact_value;
+use crate::runs::exact_value_of;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -115,15 +115,14 @@ fn outcome(kind: &Kind, assignment: &Assignment, body: &str) -> Report {
 pub(super) fn encode<O: Serialize + DeserializeOwned>(link: &Link, json: &str) -> Result<Payload, Problem> {
     // Only the type knows that a list of numbers is bytes, or that `100000000000000000000` is a float.
     let result: O = serde_json::from_str(json).map_err(Problem::invalid_value)?;
-    if json.len() <= LARGE_BYTES
-        || !serde_json::to_string(&result).is_ok_and(|written| is_same(json, &written))
-    {
-        exact_value::<O>(json)?;
+    let write = || serde_json::to_string(&result).ok();
+    if json.len() <= LARGE_BYTES || !write().is_some_and(|written| is_same(json, &written)) {
+        exact_value_of::<O>(json, &write)?;
     }
     link.encode_result(&result).map_err(|failure| too_large(&failure))
 }
 
-/// Whether a large text is certainly the value that its type has written. It takes far less memory than [`exact_value`].
+/// Whether a large text is certainly the value that its type has written. It takes far less memory than [`exact_value_of`].
 fn is_same(json: &str, written: &str) -> bool {
     let has_same_outline = || matches!([json, written].map(serde_json::from_str::<Outline>), [Ok(one), Ok(other)] if one == other);
     json == written || (values::json::exact::check_untyped(json).is_ok() && has_same_outline())

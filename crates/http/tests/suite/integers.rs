@@ -186,6 +186,10 @@ fn by_default_only_an_integer_that_javascript_would_round_is_a_string() {
             call(&http, "pay", json!(id)).await.is(200, written);
             assert_eq!(paid.read().await, [written]);
         }
+        for offset in 0..20 {
+            let value = json!({"any": "x".repeat(offset), "ids": [ID]});
+            assert_eq!(call(&http, "reflect", value).await.json()["ids"][0], ID.to_string());
+        }
         call(&http, "pay", json!(0)).await.says(r#""error":-1"#);
         call(&http, "divide", json!([1e19, 1])).await.is(200, &json!(1e19).to_string());
     });

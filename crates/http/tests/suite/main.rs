@@ -3,6 +3,7 @@
 
 mod calls;
 mod connections;
+mod costs;
 mod integers;
 mod javascript;
 mod lists;
