@@ -48,10 +48,12 @@ fn a_leader_whose_disk_stalls_hands_over_and_is_not_ready_until_the_disk_answers
 fn a_leader_whose_reads_stall_hands_over_although_it_writes_nothing() {
     on_nodes(3, |site| async move {
         let (leader, other) = site.leader("n1", "ada").await;
-        site.world.run_for(20 * SECOND).await;
+        site.call(&other, "ada", [Write("stored".into())]).await?;
+        // The key has then left memory, and only a file has its state.
+        site.world.run_for(90 * SECOND).await;
         site.world.stall_disk(&leader);
         site.call(&other, "ada", []).await.unwrap_err();
-        assert!(site.lines(&other, "ada").await.is_empty());
+        assert_eq!(site.lines(&other, "ada").await, ["stored"]);
         assert_ne!(site.leader(&other, "ada").await.0, leader);
         assert_eq!(condition(&site, &leader).await, (true, false, 0), "nothing waits for the read any more");
         Ok(())
