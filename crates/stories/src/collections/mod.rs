@@ -27,6 +27,8 @@ pub const STORY: Story = Story {
         load::SET_ASIDE,
         load::COUNTED,
         "a message to a key without a state is dropped",
+        "a read needs no other thread",
+        "a read is repeated on another thread",
         "garbage is swept",
         "an index is built",
         "an index is dropped",
