@@ -21,6 +21,11 @@ pub mod shelf;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// As in the project of `clusterluck new`. That of the latest release has the system's allocator.
+#[cfg(feature = "unreleased")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// A program of `bench/workflow_peers`, which is built into the folder of this one.

@@ -138,9 +138,20 @@ impl Connection {
     }
 
     pub async fn post(&mut self, path: &str, json: &str) -> Result<(), Failure> {
+        self.request("POST", path, "", json).await
+    }
+
+    /// Each of the further `headers` ends with `\r\n`.
+    pub async fn request(
+        &mut self,
+        method: &str,
+        path: &str,
+        headers: &str,
+        json: &str,
+    ) -> Result<(), Failure> {
         let kind = if json.is_empty() { "" } else { "Content-Type: application/json\r\n" };
         let request = format!(
-            "POST {path} HTTP/1.1\r\nHost: localhost\r\n{kind}Content-Length: {}\r\n\r\n{json}",
+            "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}{kind}Content-Length: {}\r\n\r\n{json}",
             json.len()
         );
         self.0.write_all(request.as_bytes()).await?;

@@ -59,7 +59,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
                     (name @ ("durable" | "workflows"), "--released") => {
                         command.arg("--released-program").arg(released::build(root, name)?)
                     }
-                    (name @ ("http" | "scale" | "speed" | "workers"), "--released") => {
+                    (name @ ("http" | "scale" | "speed" | "sweep" | "workers"), "--released") => {
                         command.arg("--beside").arg(released::build_todays(root, name)?)
                     }
                     _ => command.arg(argument),
