@@ -1,13 +1,19 @@
 //! The operations that a shard's leader executes. Later releases may append variants, which this one rejects.
 
+mod messages;
+mod transactions;
+
 use bytes::Bytes;
 use genserver::signature::Signatures;
-use genserver::{Callers, Pid, Tagged, Wire};
+use genserver::{Callers, Tagged};
 use keyed::Key;
 use serde::{Deserialize, Serialize};
 use shards::ShardId;
 use shards::rows::Span;
 
+pub use self::messages::Answered;
+pub(crate) use self::messages::{Ask, AskTrailer, Delete, Discard, PutBack, Withdraw, tagged, untagged};
+pub(crate) use self::transactions::{Attempt, Decided, Fate, Part, Ran};
 use super::encoding::tag_of;
 use crate::error::Error;
 use crate::format::import::Batch;
@@ -275,77 +281,6 @@ impl Operation {
     }
 }
 
-/// One call of a transaction.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Part {
-    pub(crate) key: Key,
-    pub(crate) message: Tagged,
-    pub(crate) is_cast: bool,
-    pub(crate) refusals: Refusals,
-}
-
-impl Part {
-    /// As journals hash it, which must never change.
-    pub(crate) fn without_keep(self) -> Self {
-        Self { message: super::registers::without_keep(&self.message).unwrap_or(self.message), ..self }
-    }
-
-    /// For a transaction with no room for names.
-    pub(crate) fn with_keep_only(&self) -> Self {
-        match super::registers::with_keep_only(&self.message) {
-            Some(message) => Self { key: self.key.clone(), message, ..*self },
-            None => self.without_names(),
-        }
-    }
-
-    /// As receipts hash it.
-    pub(crate) fn without_names(&self) -> Self {
-        let message = super::registers::without_names(&self.message).unwrap_or_else(|| self.message.clone());
-        Self { key: self.key.clone(), message, ..*self }
-    }
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Decided {
-    /// The replies, in the order of the calls.
-    Committed(Vec<Bytes>),
-    Refused {
-        position: u16,
-        reply: Bytes,
-    },
-}
-
-/// One try of a transaction, by one leader of its home.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Attempt {
-    /// Random.
-    pub(crate) id: u64,
-    pub(crate) home: ShardId,
-    /// Of the home.
-    pub(crate) generation: u64,
-}
-
-/// The reply to a call that is [part of a transaction](Identity::Part).
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Ran {
-    /// With the key's server, which later handlers must not call.
-    Locked(Bytes, Pid),
-    Refused(Bytes),
-    /// This attempt cannot commit. The key may be locked.
-    Again,
-    /// Like `Again`, after the first request got no answer.
-    Unknown,
-}
-
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) enum Fate {
-    Running,
-    Committed,
-    Aborted,
-    /// The home was recovered by force, and has no decision.
-    Lost,
-}
-
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Table {
     Collection {
@@ -436,117 +371,6 @@ pub(crate) struct Call {
     /// The message is only stored, and is handled later.
     pub(crate) is_cast: bool,
     pub(crate) identity: Identity,
-}
-
-/// A call that no handler gets. It deletes the key's failing reminders and its failing message, and returns their number.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Discard;
-
-impl Wire for Discard {
-    const TAG: &'static str = "clusterluck.durable.discard";
-}
-
-/// A call that no handler gets. It deletes the key, and returns whether that had a state.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Delete;
-
-impl Wire for Delete {
-    const TAG: &'static str = "clusterluck.durable.delete";
-}
-
-/// A call that no handler gets. It is one step of replacing the key's state and collections, and returns its `staging`.
-/// An import's leader appends `true` if it must fail as [`Error::Conflict`] where the key has a state.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct PutBack {
-    /// What the first step has returned. The collections get the ids that follow this number.
-    pub(crate) staging: Option<u64>,
-    /// The ids that the collections have in `state`, in ascending order.
-    pub(crate) ids: Vec<u64>,
-    /// Some of their rows: the id, the ordered key and the value.
-    pub(crate) rows: Vec<(u64, Bytes, Bytes)>,
-    /// In the last step.
-    pub(crate) state: Option<Tagged>,
-}
-
-impl PutBack {
-    /// In one step. Each row repeats the key.
-    pub(crate) const ROWS_MAX: usize = 1_024;
-}
-
-impl Wire for PutBack {
-    const TAG: &'static str = "clusterluck.durable.put-back";
-}
-
-/// A call in a key's inbox. Its turn commits with a message to `from`, which is an [`Answered`].
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Ask {
-    pub(crate) message: Tagged,
-    pub(crate) refusals: Refusals,
-    pub(crate) declared: Option<String>,
-    pub(crate) trace: Bytes,
-    pub(crate) from: Key,
-    pub(crate) ticket: u64,
-}
-
-/// Follows an [`Ask`].
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct AskTrailer {
-    pub(crate) signatures: Signatures,
-    /// Always true in a new message. Without it, a leader of 0.1.6 may leave the answer unsigned.
-    pub(crate) stores_signatures: bool,
-}
-
-impl Wire for Ask {
-    const TAG: &'static str = "clusterluck.durable.ask";
-}
-
-/// A message that no handler gets. It withdraws an [`Ask`] that has not begun, and has no answer of its own.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Withdraw {
-    pub(crate) from: Key,
-    pub(crate) ticket: u64,
-    /// It is delivered in place of the call.
-    pub(crate) replaces_call: bool,
-}
-
-impl Wire for Withdraw {
-    const TAG: &'static str = "clusterluck.durable.withdraw";
-}
-
-/// The outcome of a call that a turn has sent. After an error or a refusal it has not taken effect, and never will.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answered {
-    /// The number that the sender has chosen.
-    pub ticket: u64,
-    pub(crate) reply: Result<Bytes, Error>,
-}
-
-impl Answered {
-    /// Whether the call has ended with an error, and so without an effect.
-    #[must_use]
-    pub fn has_failed(&self) -> bool {
-        self.reply.is_err()
-    }
-
-    /// Whether the call has had no turn. Its sender has withdrawn it, or the store has, after an outage or a change of leader.
-    #[must_use]
-    pub fn is_withdrawn(&self) -> bool {
-        self.reply.as_ref().is_err_and(|error| *error == Error::withdrawn())
-    }
-}
-
-impl Wire for Answered {
-    const TAG: &'static str = "clusterluck.durable.answered";
-}
-
-/// A message of this crate, as it is stored.
-pub(crate) fn tagged<M: Wire>(message: &M) -> Tagged {
-    Tagged { tag: M::TAG.to_owned(), version: M::VERSION, body: shards::encode(message) }
-}
-
-/// Reverses [`tagged`]. `None` for a message of another type.
-pub(crate) fn untagged<M: Wire>(message: &Tagged) -> Option<M> {
-    message.is::<M>().then(|| postcard::from_bytes(&message.body).ok())?
 }
 
 /// How a leader recognises the retries of a call.
