@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use clusterluck::app::prelude::*;
+use clusterluck::durable::names::Server;
 use clusterluck_bench_cluster::load::{self, Call, Until};
 use clusterluck_bench_cluster::objects::Connection;
 use clusterluck_bench_cluster::{Failure, PATIENCE};
 use tokio::sync::Mutex;
 
 use crate::meter::{Case, Meter};
-use crate::program::{Argument, COLD, FLAGS, HOLDERS, HolderMethods, PASS};
+use crate::program::{Argument, COLD, FLAGS, HOLDERS, Holder, HolderMethods, PASS};
 use crate::values::{Document, Recipe, Shape, new_key};
 
 pub async fn measure(meter: &Meter) -> Result<(), Failure> {
@@ -66,7 +66,7 @@ impl Calls<'_> {
 
     async fn states(&self) -> Result<(), Failure> {
         let Self { meter, recipe, .. } = *self;
-        let holders_of = async |kind, keys: usize, works: &[&str]| {
+        let holders_of = async |kind: Server<Holder>, keys: usize, works: &[&str]| {
             let holders = meter.client.get(kind);
             let holder = move |call: Call| holders.key(format!("{}/{}", recipe.name(), call.number % keys));
             if works.iter().any(|work| meter.wants(&self.name(work))) {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clusterluck::app::prelude::*;
 use clusterluck_bench_cluster::load::{self, Call, Until};
 use clusterluck_bench_cluster::{Failure, PATIENCE};
 use tokio::time::sleep;
@@ -66,7 +65,7 @@ async fn lists(meter: &Meter) -> Result<(), Failure> {
     let read = move |_| done(read.key(key(fastrand::usize(..KEYS))).count().timeout(PATIENCE));
     meter.measure(Case::new("cold-key").floor("read/empty/0k").callers(64), read).await?;
     let keys = move |_| {
-        let mut keys = listed.keys("");
+        let keys = listed.keys("");
         all(async move { keys.take(KEYS).await.map(|keys| keys.len()) }, KEYS)
     };
     meter.measure(Case::new("keys").units(KEYS), keys).await?;

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use clusterluck::app::prelude::*;
 use clusterluck::workflow::Status;
 use clusterluck_bench_cluster::Failure;
 use clusterluck_bench_cluster::load::{self, Call, Until};

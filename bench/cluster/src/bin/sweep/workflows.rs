@@ -1,6 +1,5 @@
 //! The operations of a run. A unit is one operation.
 
-use clusterluck::app::prelude::*;
 use clusterluck_bench_cluster::Failure;
 
 use crate::calls::done;
