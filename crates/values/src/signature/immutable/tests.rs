@@ -32,7 +32,7 @@ macro_rules! places {
             is_immutable::<Vec<Option<$part>>>(),
             is_immutable::<HashMap<Uuid, VecDeque<$part>>>(),
             is_immutable::<(Decimal, Pair<u8>, $part)>(),
-            is_immutable::<[$part; 2]>(),
+            is_immutable::<[$part; 1]>(),
             is_immutable::<Result<u8, $part>>(),
             is_immutable::<Newtype<Newtype<$part>>>(),
             is_immutable::<Pair<$part>>(),
