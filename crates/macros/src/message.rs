@@ -215,7 +215,11 @@ impl Message {
                 if reply.is_some() { (quote!(HandleCall), "call") } else { (quote!(HandleCast), "cast") };
             let method = Ident::new(method, self.span());
             let reply = reply.map(|reply| quote!(reply: #genserver::ReplyTo<#reply>,));
-            let is_read = (self.role == Role::Read).then(|| quote!(const IS_READ: bool = true;));
+            let is_read = (self.role == Role::Read).then(|| {
+                quote!(
+                    const IS_READ: bool = true;
+                )
+            });
             quote_spanned! {self.span()=>
                 #[allow(deprecated)]
                 impl #genserver::#handle<#name> for #of {
