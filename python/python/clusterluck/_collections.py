@@ -17,7 +17,7 @@ D = TypeVar("D")
 PAGE_MAX = 256
 """The most rows that an iteration reads at once. It begins with fewer, because most loops end early."""
 WATCHED_MAX = 50_000
-"""A value is watched for an unassigned change during so many further reads. That bounds the memory of a scan."""
+"""A value is watched for an unassigned change during this many further reads. That bounds the memory of a scan."""
 
 
 @dataclass

@@ -148,5 +148,5 @@ pub async fn done<T, E: Into<Failure>>(
 const KEYS: usize = 16;
 /// More than are called within the time for which a key stays in memory.
 const COLD_KEYS: usize = 128;
-/// The requests take turns with so many bodies, so that the caller does not spend the time on writing JSON.
+/// The requests cycle through this many bodies, so that the caller spends no time on writing JSON.
 const BODIES: usize = 61;

@@ -119,7 +119,7 @@ async fn push_into_files(meter: &Meter) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Fails unless a request finds so many things.
+/// Fails unless a request returns the expected count.
 pub async fn all<E: Into<Failure>>(
     request: impl IntoFuture<Output = Result<usize, E>>,
     expected: usize,

@@ -51,7 +51,7 @@ impl Case {
         Self { callers, ..self }
     }
 
-    /// One call does so many units of work, such as rows.
+    /// Sets the units of work in one call, such as rows.
     pub fn units(self, units: usize) -> Self {
         Self { units, ..self }
     }

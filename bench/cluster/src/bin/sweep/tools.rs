@@ -105,5 +105,5 @@ pub async fn python(meter: &Meter, interpreter: &Path) -> Result<(), Failure> {
 
 const STATES: usize = 5_000;
 const RUNS: usize = 1_000;
-/// Python makes so many at once.
+/// The concurrent calls from Python.
 const CALLS: usize = 16;
