@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use clusterluck::durable::names::Server;
+use clusterluck::prelude::NodeId;
 use clusterluck_bench_cluster::load::{self, Call, Until};
+use clusterluck_bench_cluster::nodes::VOTERS;
 use clusterluck_bench_cluster::objects::Connection;
 use clusterluck_bench_cluster::{Failure, PATIENCE};
 use tokio::sync::Mutex;
 
 use crate::meter::{Case, Meter};
-use crate::program::{Argument, COLD, FLAGS, HOLDERS, Holder, HolderMethods, PASS};
+use crate::program::{Argument, COLD, FLAGS, HOLDERS, Holder, HolderMethods, IN_MEMORY, PASS};
 use crate::values::{Document, Recipe, Shape, new_key};
 
 pub async fn measure(meter: &Meter) -> Result<(), Failure> {
@@ -46,6 +48,13 @@ impl Calls<'_> {
             Ok(serde_json::from_str::<Document>(&serde_json::to_string(&recipe.next())?).map(drop)?)
         };
         meter.measure(self.case("serde", "serde").callers(1), round_trip).await?;
+
+        let server = meter.client.addr::<Holder>(&NodeId::new(VOTERS[2])?, IN_MEMORY);
+        let take = move |_| {
+            let server = server.clone();
+            async move { done(server.take(recipe.next()).timeout(PATIENCE)).await }
+        };
+        meter.measure(self.case("message", "serde"), take).await?;
 
         let holders = meter.client.get(HOLDERS);
         let holder = move |call: Call| holders.key((call.number % KEYS).to_string());

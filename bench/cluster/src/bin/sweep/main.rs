@@ -14,7 +14,7 @@
 //!
 //! | module | cases |
 //! |---|---|
-//! | [`calls`] | arguments, replies, states, registers and runs with each [shape](values) of value, from Rust and over HTTP |
+//! | [`calls`] | messages to a gen_server, and durable arguments, replies, states, registers and runs with each [shape](values) of value, from Rust and over HTTP |
 //! | [`collections`] | the rows of maps and logs, indexes, and scans |
 //! | [`workflows`] | steps, tasks and children, one by one and many at once |
 //! | [`tools`] | Python, and the command line's import, export and lists |

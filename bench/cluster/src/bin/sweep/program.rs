@@ -20,6 +20,8 @@ use tokio::time::sleep;
 
 use crate::values::{Document, Recipe, key};
 
+/// The name of a holder that is a plain gen_server. Each node has one.
+pub const IN_MEMORY: &str = "holder";
 pub const HOLDERS: Server<Holder> = Server::named("holders");
 /// The same, but each key leaves memory at once.
 pub const COLD: Server<Holder> = Server::named("cold");
@@ -173,6 +175,7 @@ pub async fn node(
     let builder = seeds.iter().fold(nodes::builder(id, folder.as_ref()), Builder::meet);
     let app = if seeds.is_empty() { app().worker(Worker::new().slots(64).task(WORK, work)) } else { app() };
     let node = app.founder(nodes::VOTERS[0]).shards(2).start(builder).await?;
+    node.spawn(IN_MEMORY, Holder::default()).await.map(drop)?;
     println!("{}", node.address());
     while !node.health().await.obstacles.is_empty() {
         sleep(Duration::from_millis(50)).await;
