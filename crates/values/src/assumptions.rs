@@ -31,6 +31,7 @@
 //! | chrono, jiff, uuid | their types have the paths in `key_text` and `is_id_or_time_zone` | the order of dates beyond the years 0 to 9999, and whether a hand-written `impl SortKey` is checked |
 //! | chrono, jiff | their types have the paths in `time_kind` | whether an import reads other spellings of their times |
 //! | bytes, chrono, jiff, time, uuid | their types have the paths in `is_immutable_path` | whether a read encodes its state |
+//! | the compiler | `type_name` has ` for ` in the path of a type within the `impl` of a trait | whether a read encodes its state |
 //! | jiff, uuid | their errors have the words in `expects_id_or_time` | how long the search for rounded numbers takes |
 //! | hash maps of other crates | they end in `HashMap` or `HashSet`, and a fixed hasher has a name in `needs_sorting` | the order of their entries |
 //!
@@ -60,6 +61,11 @@ pub(crate) fn is_buffer(name: &str) -> bool {
 /// Whether serde has derived this visitor for a type of the program.
 pub(crate) fn is_derived_visitor(visitor: &str) -> bool {
     visitor.contains("::__Visitor") && !is_library_visitor(visitor)
+}
+
+/// Whether serde has derived it in an `impl Deserialize for` its value. With `remote` it reads the fields of another type.
+pub(crate) fn is_own_derived_visitor(visitor: &str) -> bool {
+    is_derived_visitor(visitor) && visitor.contains(" for ")
 }
 
 /// Whether this is the enum that serde derives for the names of fields or variants. A name and its aliases are one variant of it.

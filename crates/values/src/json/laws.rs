@@ -275,6 +275,7 @@ proptest! {
 fn a_moved_number_or_a_rounded_key_is_not_taken_for_a_kept_one() {
     for text in [
         r#"{"weight": 16777217, "length": 16777216}"#,
+        r#"{"lines": [{"type": "Note", "weight": 16777217}, {"type": "Item", "weight": 16777217}]}"#,
         r#"{"by_price": {"1.000000000000000000000000000000001": null}}"#,
         r#"{"other": 1, "price": 1.0000000, "any": {"a": null, "a": null}}"#,
         r#"{"any": {"a": 1, "\u0061": 1}}"#,

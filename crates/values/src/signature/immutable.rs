@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::layout::Kind;
 use super::probe::{Asked, Findings, Name, Probe, Step};
 use super::trace::{deserialize, probe_with, then};
-use crate::assumptions::{contents_of_option, is_derived_visitor, is_immutable_path, without_pointers};
+use crate::assumptions::{contents_of_option, is_immutable_path, is_own_derived_visitor, without_pointers};
 use crate::cbor::{self, Form};
 use crate::memo::{self, Memo};
 
@@ -90,7 +90,7 @@ impl Search {
         };
         let is_container = name.starts_with(['(', '[']) || paths(name).take(1).all(is_immutable_path);
         // If the value has another type, other code converts it.
-        if value != name || !(is_container || is_derived_visitor(visitor)) {
+        if value != name || !(is_container || is_own_derived_visitor(visitor)) {
             return false;
         }
         let Some(bytes) = self.immutable_parts(asked, path) else { return false };

@@ -1,3 +1,4 @@
+use std::any::type_name;
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -13,6 +14,7 @@ use serde::{Deserialize, Deserializer};
 use uuid::Uuid;
 
 use crate::cbor;
+use crate::signature::note_collection;
 
 /// For a value that has every variant of these types.
 fn is_immutable<T: DeserializeOwned + 'static>() -> bool {
@@ -119,6 +121,28 @@ mod types {
         }
     }
 
+    /// Its visitor is derived from a stand-in of the same size.
+    pub(super) struct Remote(AtomicU64);
+
+    #[derive(Deserialize)]
+    #[serde(remote = "Remote")]
+    struct StandIn {
+        #[serde(getter = "Remote::count")]
+        count: u64,
+    }
+
+    impl From<StandIn> for Remote {
+        fn from(stand_in: StandIn) -> Self {
+            Self(stand_in.count.into())
+        }
+    }
+
+    impl<'de> Deserialize<'de> for Remote {
+        fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+            StandIn::deserialize(deserializer)
+        }
+    }
+
     #[derive(Deserialize)]
     pub(super) struct With {
         #[serde(deserialize_with = "Mutex::deserialize")]
@@ -185,6 +209,7 @@ fn no_way_of_hiding_a_lock_counts_as_immutable() {
         is_immutable::<(Pair<u8>, Hidden<Pair<u8>>)>(),
         is_immutable::<Transparent>(),
         is_immutable::<Converted>(),
+        is_immutable::<Remote>(),
         is_immutable::<With>(),
         is_immutable::<Skipped>(),
         is_immutable::<Tagged>(),
@@ -192,7 +217,22 @@ fn no_way_of_hiding_a_lock_counts_as_immutable() {
         is_immutable::<Untagged>(),
         is_immutable::<Flattened>(),
     ];
-    assert_eq!(verdicts, [false; 15]);
+    assert_eq!(verdicts, [false; 16]);
+}
+
+#[test]
+fn a_collection_is_immutable_unless_a_lock_can_replace_it() {
+    struct Rows;
+
+    impl<'de> Deserialize<'de> for Rows {
+        fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+            note_collection(type_name::<Self>(), false);
+            u64::deserialize(deserializer).map(|_| Self)
+        }
+    }
+
+    assert!(is_immutable::<Pair<Rows>>());
+    assert!(!is_immutable::<Pair<Mutex<Rows>>>());
 }
 
 #[test]
