@@ -220,6 +220,7 @@ pub(crate) fn is_parsed_type(type_name: &str) -> bool {
 }
 
 /// Whether this type may be a reference, a `Box` or an `Arc`, whose size says nothing about its contents.
+#[inline]
 pub(crate) fn may_be_pointer(type_name: &str) -> bool {
     type_name.starts_with('&') || type_name.starts_with("alloc::")
 }
@@ -279,8 +280,12 @@ fn is_hashed(type_name: &str) -> bool {
 }
 
 /// A collection with a fixed hasher is not sorted, because the receipts of earlier releases have its own order.
+///
+/// The compiler folds this for a `Vec` or a `BTreeMap`, of which each element of a long list may have its own.
+#[inline]
 pub(crate) fn needs_sorting(type_name: &str) -> bool {
-    is_hashed(type_name)
+    !type_name.starts_with("&alloc::")
+        && is_hashed(type_name)
         && !["BuildHasherDefault<", "FxBuildHasher", "FixedState"]
             .iter()
             .any(|fixed| type_name.contains(fixed))

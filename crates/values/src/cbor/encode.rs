@@ -50,6 +50,16 @@ pub(crate) fn sorted(value: &dyn Encodable, form: Form) -> Result<Vec<u8>, Error
     Encoder::new(form, true).whole(value)
 }
 
+/// Like [`sorted`], for a value of about this size.
+#[cfg(feature = "stored")]
+pub(crate) fn sorted_with_capacity(
+    value: &dyn Encodable,
+    form: Form,
+    bytes: usize,
+) -> Result<Vec<u8>, Error> {
+    Encoder::with_capacity(form, true, bytes).whole(value)
+}
+
 /// Like [`encode_sorted`], for a writer that cannot read the value back. A reader fails rather than take an id for a string.
 ///
 /// # Errors
@@ -100,8 +110,12 @@ impl enc::Write for Encoder {
 
 impl Encoder {
     fn new(form: Form, sorts: bool) -> Self {
+        Self::with_capacity(form, sorts, CAPACITY)
+    }
+
+    fn with_capacity(form: Form, sorts: bool, bytes: usize) -> Self {
         Self {
-            bytes: Vec::with_capacity(CAPACITY),
+            bytes: Vec::with_capacity(bytes),
             depth: Depth::new(),
             form,
             asked_at: Cell::new(None),
@@ -114,7 +128,7 @@ impl Encoder {
 
     fn whole(&mut self, value: &dyn Encodable) -> Result<Vec<u8>, Error> {
         value.write_cbor(self)?;
-        if self.asked_at.get().is_some() {
+        if self.asked_at.get().is_some() && self.form == Form::Readable {
             self.bytes.splice(..0, self.form.mark().iter().copied());
         }
         Ok(std::mem::take(&mut self.bytes))
@@ -145,6 +159,7 @@ impl Encoder {
     fn display(&mut self, value: &dyn Display, source: Source) -> Result<(), Error> {
         let mut text = std::mem::take(&mut self.displayed);
         text.clear();
+        text.reserve(DISPLAYED_CAPACITY);
         write!(text, "{value}").map_err(Error::new)?;
         let written = self.text(&text, source);
         self.displayed = text;
@@ -403,3 +418,5 @@ compounds! {
 
 /// Enough for most values, which then need one allocation.
 const CAPACITY: usize = 128;
+/// Enough for a time or an address.
+const DISPLAYED_CAPACITY: usize = 64;

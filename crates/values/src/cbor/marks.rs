@@ -54,6 +54,7 @@ pub(super) struct Marks {
 
 impl Marks {
     /// A value begins, whose type has this name and size.
+    #[inline]
     pub(super) fn enter(&mut self, name: &'static str, bytes: usize) {
         let has_room = bytes >= size_of::<String>() || assumptions::may_be_pointer(name);
         self.holder = has_room.then_some(name);

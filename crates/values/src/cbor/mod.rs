@@ -25,6 +25,8 @@ use netcore::input::quote::shortened;
 
 pub(crate) use self::decode::{Decoder, decode_into};
 pub use self::decode::{decode, decode_exact, decode_grown, field_beyond, outline_of};
+#[cfg(feature = "stored")]
+pub(crate) use self::encode::sorted_with_capacity;
 pub(crate) use self::encode::{Encoder, sorted, unsorted};
 pub use self::encode::{encode, encode_as, encode_sorted, encode_unread};
 pub(crate) use self::equality::take_head;

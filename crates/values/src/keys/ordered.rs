@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::cbor;
 use crate::stored::{self, Tree};
 
 /// The bytes of a key. It fails for a struct, a map, or more than 1,024 bytes.
@@ -46,7 +47,7 @@ pub fn split(mut bytes: &[u8]) -> Option<(Vec<Tree>, &[u8])> {
 pub(crate) fn typed<K: DeserializeOwned>(elements: Vec<Tree>) -> Result<K, String> {
     let alone = match &elements[..] {
         [Tree::List(_)] => None,
-        [element] => stored::decode(&element.encode()).ok(),
+        [element] => cbor::encode(element).ok().and_then(|encoded| stored::decode(&encoded).ok()),
         _ => None,
     };
     alone.map_or_else(|| stored::decode(&Tree::List(elements).encode()), Ok)
@@ -111,8 +112,9 @@ pub fn joined(first: &[u8], second: &[u8]) -> Bytes {
 
 /// A key without its [`END`], which is how all keys with these first elements begin.
 pub fn elements<K: Serialize + ?Sized>(key: &K) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let tree = stored::decode(&stored::encode(key)?)?;
+    let encoded = cbor::encode(key).map_err(|error| error.to_string())?;
+    let tree = stored::decode(&encoded)?;
+    let mut bytes = Vec::with_capacity(encoded.len() + FRAMING_BYTES);
     if has_struct(&tree) {
         return Err("a key cannot be a struct or map, whose bytes would change with its fields: use a tuple"
             .to_owned());
@@ -159,7 +161,11 @@ fn write(tree: &Tree, bytes: &mut Vec<u8>) {
     let width = |magnitude: u128| 16 - u8::try_from(magnitude.leading_zeros() / 8).expect("it is at most 16");
     let delimited = |bytes: &mut Vec<u8>, kind, contents: &[u8]| {
         bytes.push(kind);
-        bytes.extend(escaped(contents));
+        if contents.contains(&END) {
+            bytes.extend(escaped(contents));
+        } else {
+            bytes.extend_from_slice(contents);
+        }
         bytes.push(END);
     };
     match tree {
@@ -266,11 +272,12 @@ fn read_float<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 fn read_escaped(bytes: &mut &[u8]) -> Option<Vec<u8>> {
     let mut contents = Vec::new();
     loop {
-        match (*bytes.split_off_first()?, bytes.first()) {
-            (END, Some(&ABOVE)) => contents.extend(bytes.split_off_first().map(|_| END)),
-            (END, _) => return Some(contents),
-            (byte, _) => contents.push(byte),
-        }
+        let end = bytes.iter().position(|byte| *byte == END)?;
+        contents.extend_from_slice(&bytes[..end]);
+        *bytes = &bytes[end + 1..];
+        let Some(rest) = bytes.strip_prefix(&[ABOVE]) else { return Some(contents) };
+        contents.push(END);
+        *bytes = rest;
     }
 }
 
@@ -296,6 +303,8 @@ pub const ABOVE: u8 = 0xFF;
 
 const KEY_BYTES_MAX: usize = 1_024;
 const DEPTH_MAX: usize = 64;
+/// What a short text gains as a key, compared with its CBOR: the end of its element, and that of the key.
+const FRAMING_BYTES: usize = 2;
 
 #[cfg(test)]
 mod tests {

@@ -47,7 +47,8 @@ fn write_pair(pair: &mut dyn AnyPair, newest: Form, rewrite: RewriteFn) -> Resul
 /// Whether the copy that was read from `bytes` is the original in their [witness] form.
 fn is_confirmed(pair: &dyn AnyPair, bytes: &[u8], newest: Form, ignored: &Ignored) -> bool {
     let Some(form) = witness(bytes, newest, ignored) else { return false };
-    let both = [pair.written(), pair.read()].map(|value| cbor::sorted(value, form));
+    let both =
+        [pair.written(), pair.read()].map(|value| cbor::sorted_with_capacity(value, form, bytes.len()));
     matches!(both, [Ok(written), Ok(read)] if same_items(&written, &read))
 }
 
