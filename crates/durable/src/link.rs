@@ -5,6 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use genserver::Tagged;
 use keyed::Key;
 use shards::rows::Span;
@@ -49,15 +50,15 @@ impl Link {
     }
 
     /// Fails if one of these rows of a collection has a field under a [later name](LaterNames).
-    pub(crate) async fn check_names(&self, header: Header, page: &Page) -> Result<(), String> {
-        let is_suspect = |names: &&Arc<LaterNames>| page.rows.iter().any(|(_, value)| names.may_be_in(value));
+    pub(crate) async fn check_names(&self, header: Header, rows: &[(Bytes, Bytes)]) -> Result<(), String> {
+        let is_suspect = |names: &&Arc<LaterNames>| rows.iter().any(|(_, value)| names.may_be_in(value));
         let Some((names, leader)) = self.later_names.as_ref().filter(is_suspect).zip(self.leader.upgrade())
         else {
             return Ok(());
         };
         let state = Box::pin(leader.get::<Expiring<Tagged>>(&turns::state(self.key.as_str()))).await;
         let Ok(Some(state)) = state else { return Ok(()) };
-        page.rows.iter().try_for_each(|(_, value)| names.check_row(&state.value, header.id(), value))
+        rows.iter().try_for_each(|(_, value)| names.check_row(&state.value, header.id(), value))
     }
 
     /// A number that the shard gives out only once.
@@ -112,24 +113,33 @@ impl Link {
         }
     }
 
-    /// The first stored rows of a collection, of which only `keys` can exist in the span. `None` if the leader has ended, or its disk has failed.
-    pub(crate) async fn read_collection(
-        &self,
-        header: Header,
-        span: &Span,
-        limit: usize,
-        keys: usize,
-    ) -> Option<Page> {
+    /// One stored row of a collection, which is `Some(None)` if it does not exist. `None` if the leader has ended, or its disk has failed.
+    pub(crate) async fn read_element(&self, header: Header, key: &[u8]) -> Option<Option<Bytes>> {
+        let row = rows::collections::element(&self.key, header.id(), key);
+        match header {
+            Header::Map { len: 0, .. } => Some(None),
+            Header::Map { len: ..=CACHED_ENTRIES_MAX, .. } => {
+                self.leader.upgrade()?.read(|cached| cached.bytes(&row)).await.ok()
+            }
+            Header::Map { .. } | Header::Log { .. } => {
+                let lookup = self.leader.upgrade()?.state().gate.look_up(row);
+                lookup.bytes().await.ok()
+            }
+        }
+    }
+
+    /// The first stored rows of a collection. `None` if the leader has ended, or its disk has failed.
+    pub(crate) async fn read_collection(&self, header: Header, span: &Span, limit: usize) -> Option<Page> {
         let prefix = rows::collections::elements(&self.key, header.id());
         let span = ordered::under(&prefix, span);
         let page = match header {
             Header::Map { len: 0, .. } => Ok(Page::default()),
             Header::Map { len: ..=CACHED_ENTRIES_MAX, .. } if !span.is_reverse && !span.is_empty() => {
-                self.leader.upgrade()?.cached_page(&span, limit, keys).await
+                self.leader.upgrade()?.read(|cached| cached.scan(&span.from, &span.until, limit)).await
             }
             Header::Map { .. } | Header::Log { .. } => {
                 let reading = self.leader.upgrade()?.state().gate.read(span, limit);
-                reading.dense_page(keys).await
+                reading.page().await
             }
         };
         Some(rows::without_prefix(page.ok()?, &prefix))
@@ -147,5 +157,5 @@ impl Link {
     }
 }
 
-/// The rows of a larger map would only evict those of other keys.
+/// The leader's cache saves a small map most reads of a block. The rows of a larger one would only evict those of other keys.
 const CACHED_ENTRIES_MAX: u64 = 512;

@@ -76,6 +76,7 @@ pub(crate) fn put_entry(block: &mut Vec<u8>, key: &[u8], body: Body<'_>) {
     }
 }
 
+#[inline]
 fn take_entry<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], Body<'a>)> {
     let (key_bytes, tag) = (take_number(rest)?, take_number(rest)?);
     let key = take_bytes(rest, key_bytes)?;
@@ -87,6 +88,7 @@ fn take_entry<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], Body<'a>)> {
     Some((key, body))
 }
 
+#[inline]
 fn take_bytes<'a>(rest: &mut &'a [u8], length: u64) -> Option<&'a [u8]> {
     rest.split_off(..usize::try_from(length).ok()?)
 }
@@ -103,6 +105,7 @@ pub(crate) fn put_numbers<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) 
 }
 
 /// No offset or length needs more than nine bytes.
+#[inline]
 pub(crate) fn take_number(rest: &mut &[u8]) -> Option<u64> {
     let (mut number, mut shift) = (0, 0);
     while shift < 63 {

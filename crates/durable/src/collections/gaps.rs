@@ -26,6 +26,10 @@ impl Gaps {
         }
     }
 
+    pub(super) fn contains(&self, key: &Bytes) -> bool {
+        self.reaching(key).is_some_and(|(_, until)| until > key)
+    }
+
     /// A read of `span` has found this page.
     pub(super) fn learn(&mut self, span: Span, page: &Page) {
         let first = page.rows.first().map(|(key, _)| if span.is_reverse { after(key) } else { key.clone() });
@@ -129,6 +133,7 @@ mod tests {
                     }
                 }
                 prop_assert!(gaps.0.len() <= GAPS_MAX);
+                prop_assert!(entries.iter().all(|entry| !gaps.contains(entry)));
             }
         }
     }

@@ -19,8 +19,8 @@ use super::pending::Pending;
 use crate::budget;
 use crate::error::Error;
 use crate::format::encoding::{self, ordered};
+use crate::format::rows::Page;
 use crate::format::rows::collections::Header;
-use crate::format::rows::{self, Page};
 use crate::link::Link;
 use crate::sync::locked;
 
@@ -116,12 +116,27 @@ impl Handle {
 
     /// The encoded value of a key.
     pub(super) async fn get(&self, key: &Bytes) -> Option<Bytes> {
-        self.read(Span::new(key.clone(), rows::after(key)), 1, 1).await.rows.pop().map(|(_, value)| value)
+        self.check_readable().await;
+        let (header, link) = {
+            let core = self.core();
+            if !core.header.may_have(key) || core.gaps.contains(key) {
+                return None;
+            }
+            if let Some(changed) = core.changes.get(key) {
+                return changed.clone();
+            }
+            (core.stored.filter(|stored| stored.may_have(key))?, core.link()?)
+        };
+        let Some(value) = link.read_element(header, key).await else { return self.lose_leader().await };
+        let row = [(key.clone(), value?)];
+        self.check_names(&link, header, &row).await;
+        let [(_, value)] = row;
+        Some(value)
     }
 
     /// The first rows of a span.
     pub(super) async fn page(&self, span: Span, limit: usize) -> Page {
-        let page = self.read(span.clone(), limit, usize::MAX).await;
+        let page = self.read(span.clone(), limit).await;
         let core = &mut *self.core();
         if matches!(core.header, Header::Map { .. }) {
             core.gaps.learn(span, &page);
@@ -129,16 +144,11 @@ impl Handle {
         page
     }
 
-    /// Only `keys` rows can exist in the span.
-    async fn read(&self, mut span: Span, limit: usize, keys: usize) -> Page {
-        if budget::is_exceeded() {
-            // Its turn fails when the handler yields, and rows are missing since.
-            return std::future::pending().await;
-        }
+    async fn read(&self, mut span: Span, limit: usize) -> Page {
+        self.check_readable().await;
         let (mut changes, mut next) = (Vec::new(), None);
-        let (error, stored) = {
+        let stored = {
             let core = self.core();
-            assert!(!matches!(core.owner, Owner::Gone), "{GONE}");
             core.header.clamp(&mut span);
             core.gaps.skip(&mut span);
             if !span.is_empty() {
@@ -149,22 +159,16 @@ impl Handle {
                     next = Some(span.end());
                 }
             }
-            (core.error.clone(), core.stored.zip(core.link()).filter(|_| changes.len() < keys))
+            core.stored.zip(core.link())
         };
-        if let Some(reason) = error {
-            return self.fail(Error::rolled_back(reason)).await;
-        }
         let mut rows = BTreeMap::new();
         if let Some((header, link)) = stored {
             let mut within = span.clone();
             header.clamp(&mut within);
-            let Some(page) = link.read_collection(header, &within, limit, keys).await else {
-                return self.fail(Error::unavailable("the shard's leader has stopped")).await;
+            let Some(page) = link.read_collection(header, &within, limit).await else {
+                return self.lose_leader().await;
             };
-            if let Err(reason) = link.check_names(header, &page).await {
-                link.report_unreadable(reason);
-                return self.fail(Error::UnreadableState { tag: "row".to_owned(), version: 1 }).await;
-            }
+            self.check_names(&link, header, &page.rows).await;
             if changes.is_empty() {
                 return Page { rows: page.rows, next: page.next.or(next) };
             }
@@ -179,6 +183,34 @@ impl Handle {
             rows: span.ordered(rows.into_iter()).filter_map(|(key, value)| Some((key, value?))).collect(),
             next,
         }
+    }
+
+    /// It does not return if the turn has failed already.
+    async fn check_readable(&self) {
+        if budget::is_exceeded() {
+            // Its turn fails when the handler yields, and rows are missing since.
+            return std::future::pending().await;
+        }
+        let error = {
+            let core = self.core();
+            assert!(!matches!(core.owner, Owner::Gone), "{GONE}");
+            core.error.clone()
+        };
+        if let Some(reason) = error {
+            self.fail(Error::rolled_back(reason)).await
+        }
+    }
+
+    /// Ends the turn if a stored row has a field that this build would take for empty.
+    async fn check_names(&self, link: &Link, header: Header, rows: &[(Bytes, Bytes)]) {
+        if let Err(reason) = link.check_names(header, rows).await {
+            link.report_unreadable(reason);
+            self.fail(Error::UnreadableState { tag: "row".to_owned(), version: 1 }).await
+        }
+    }
+
+    async fn lose_leader<R>(&self) -> R {
+        self.fail(Error::unavailable("the shard's leader has stopped")).await
     }
 
     /// Decodes a row, or ends the turn.

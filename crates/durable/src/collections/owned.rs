@@ -9,7 +9,7 @@ use values::stored::Tree;
 use super::handle::{Handle, Owner};
 use crate::error::Error;
 use crate::format::encoding::ordered;
-use crate::format::rows::collections::{Header, elements, garbage};
+use crate::format::rows::collections::{Header, element, elements, garbage};
 use crate::format::rows::{self, Write};
 use crate::link::Link;
 
@@ -66,7 +66,7 @@ impl Owned {
             let core = handle.core();
             let id @ 1.. = core.header.id() else { continue };
             planned.ids.insert(id);
-            let row = |suffix: &[u8]| ordered::joined(&elements(key, id), suffix);
+            let row = |suffix: &[u8]| element(key, id, suffix);
             let readable = core.changes.values().flatten().filter(|value| Form::of(value) == Form::Readable);
             planned.readable_bytes += readable.map(bytes::Bytes::len).sum::<usize>();
             planned.adds |= core.changes.values().any(Option::is_some);

@@ -16,11 +16,14 @@ pub(super) struct Pending {
 
 impl Pending {
     pub(super) fn insert(&mut self, key: Bytes, value: Option<Bytes>) {
-        self.remove(&key);
-        if !budget::is_exceeded() {
-            self.bytes += budget::spend(content_bytes((&key, &value)));
-            self.rows.insert(key, value);
+        if budget::is_exceeded() {
+            return self.remove(&key);
         }
+        let (key_bytes, bytes) = (key.len(), content_bytes((&key, &value)));
+        if let Some(old) = self.rows.insert(key, value) {
+            self.free(budget::cost(key_bytes + old.map_or(0, |old| old.len())));
+        }
+        self.bytes += budget::spend(bytes);
     }
 
     pub(super) fn remove(&mut self, key: &Bytes) {

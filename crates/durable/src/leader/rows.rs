@@ -2,12 +2,10 @@
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use shards::rows::Span;
 use shards::{Broken, Loader, Locked, Unread};
 
 use super::{Leader, State};
 use crate::books::Cached;
-use crate::format::rows::Page;
 
 impl Leader {
     /// Takes the lock, and reads rows under it. The result is current until the guard is dropped.
@@ -54,24 +52,6 @@ impl Leader {
             }
             limit = (limit * 4).min(PAGE_ROWS_MAX);
         }
-    }
-
-    /// The first rows of a span in which only `keys` can exist, through the cache. For a small map that saves most changes of thread, and
-    /// takes no further memory.
-    pub(crate) fn cached_page(
-        &self,
-        span: &Span,
-        limit: usize,
-        keys: usize,
-    ) -> impl Future<Output = Result<Page, Broken>> {
-        self.read(move |cached| {
-            if keys > 1 {
-                return cached.scan(&span.from, &span.until, limit);
-            }
-            let row =
-                cached.bytes(&span.from)?.map(|value| (span.from.clone(), Bytes::copy_from_slice(&value)));
-            Ok(Page { rows: Vec::from_iter(row), next: None })
-        })
     }
 
     /// Saves the reads of many rows from going to the disk one by one.

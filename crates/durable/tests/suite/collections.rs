@@ -132,6 +132,33 @@ fn a_map_and_a_log_equal_a_btree_map_and_a_vec_through_failed_turns_and_restarts
     Simulation::new(test).self_check(0).run(0..6);
 }
 
+/// Such a map is read past the leader's cache.
+#[test]
+fn lookups_in_a_large_map_equal_those_in_a_btree_map_before_and_after_a_restart() {
+    let test = |world: sim::World| async move {
+        let site = Site::start(&world, 1, (build(kind), shards(1)), None).await?;
+        let name = |number: u32| format!("{number}\0");
+        let every = |step: usize| (0..700).step_by(step);
+        let lookups = || every(3).chain([900]).map(|number| Get(0, name(number)));
+        let mut model = Model::default();
+        let turns: [Vec<Step>; 4] = [
+            every(1).map(|number| Insert(0, name(number), number)).collect(),
+            every(7).map(|number| Remove(0, name(number))).chain(lookups()).collect(),
+            every(14).map(|number| Insert(0, name(number), 1)).chain(lookups()).chain([Fail]).collect(),
+            every(21).map(|number| Insert(0, name(number), 2)).chain(lookups()).collect(),
+        ];
+        for steps in turns {
+            assert_eq!(site.call("a", steps.clone()).await.ok(), model.turn(&steps));
+            let lookups = Vec::from_iter(lookups());
+            assert_eq!(site.call("a", lookups.clone()).await.ok(), model.turn(&lookups));
+            site.restart().await;
+        }
+        assert!(model.map.len() > 512);
+        Ok(())
+    };
+    Simulation::new(test).self_check(0).run(0..2);
+}
+
 fn pushes(values: std::ops::Range<u32>) -> Vec<Step> {
     values.map(Push).collect()
 }

@@ -137,18 +137,29 @@ impl Lookup {
     ///
     /// The node's files have failed.
     pub async fn get<T: DeserializeOwned>(self) -> Result<Option<T>, Broken> {
-        let value = match self.place {
-            Place::Memory(value) => value,
+        let health = self.health.clone();
+        self.bytes().await?.map(|value| health.decode(&value)).transpose()
+    }
+
+    /// Like [`get`](Self::get), for the encoded value. That may keep a whole entry of the log in memory, so copy it to keep it.
+    ///
+    /// # Errors
+    ///
+    /// The node's files have failed.
+    pub async fn bytes(self) -> Result<Option<Bytes>, Broken> {
+        match self.place {
+            Place::Memory(value) => Ok(value),
             Place::Disk(source, row) => {
-                let mut beside = Prefetch::new(self.beside);
+                let mut beside = (!self.beside.is_empty()).then(|| Prefetch::new(self.beside));
                 reads::read(&self.health, Extent::Rows, move |access| {
-                    beside.resume(&source, access)?;
+                    if let Some(beside) = &mut beside {
+                        beside.resume(&source, access)?;
+                    }
                     source.table.get_with(&row, access)
                 })
-                .await?
+                .await
             }
-        };
-        value.map(|value| self.health.decode(&value)).transpose()
+        }
     }
 
     /// Reads the encoded values of the first rows in one step, until they have `bytes_max`. No worker of the runtime waits for the disk.

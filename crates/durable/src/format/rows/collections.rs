@@ -50,6 +50,14 @@ impl Header {
         }
     }
 
+    /// Whether [`clamp`](Self::clamp) would leave this key.
+    pub(crate) fn may_have(self, key: &Bytes) -> bool {
+        match self {
+            Self::Log { first, next, .. } => (ordered::number(first)..ordered::number(next)).contains(key),
+            Self::Map { .. } => true,
+        }
+    }
+
     /// Gives the collections of a stored state other ids.
     pub(crate) fn renumber(state: &mut Tree, new_id: &impl Fn(u64) -> u64) {
         match (Self::of(state), state) {
@@ -101,6 +109,11 @@ impl Header {
 /// The prefix of a collection's rows. Those of a key ascend by their ids.
 pub(crate) fn elements(key: &Key, id: u64) -> Bytes {
     of_key(Row::Element, key, &[&id.to_be_bytes()])
+}
+
+/// The row of a collection with this ordered key or number.
+pub(crate) fn element(key: &Key, id: u64, suffix: &[u8]) -> Bytes {
+    of_key(Row::Element, key, &[&id.to_be_bytes(), suffix])
 }
 
 /// The row that limits how long the rows after a marker stay staged.

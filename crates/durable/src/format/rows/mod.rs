@@ -121,7 +121,12 @@ pub(crate) fn parse_index(row: &Bytes) -> Option<(u64, Bytes)> {
 pub(crate) fn of_key(kind: Row, key: &Key, rest: &[&[u8]]) -> Bytes {
     let key = key.as_str().as_bytes();
     let length = u16::try_from(key.len()).expect("a key has at most 320 bytes");
-    [&[kind.prefix(), &length.to_be_bytes(), key], rest].concat().concat().into()
+    let start = [kind.prefix(), &length.to_be_bytes(), key];
+    let mut row = Vec::with_capacity(start.iter().chain(rest).map(|part| part.len()).sum());
+    for part in start.iter().chain(rest) {
+        row.extend_from_slice(part);
+    }
+    row.into()
 }
 
 /// The key of a row from [`of_key`], and what follows it.
