@@ -9,7 +9,7 @@ use values::cbor::outline::{Outline, Part, Reading};
 use values::cbor::{self, Form};
 use values::stored::unknown::Unknown;
 use values::stored::unknown::classes::Classes;
-use values::stored::{Place, Tree, decode, encode_as, untyped_fields};
+use values::stored::{Place, Tree, decode, encode_as, is_within_outline, untyped_fields};
 
 use super::merging;
 use crate::effects::Effects;
@@ -47,7 +47,7 @@ pub(super) async fn with_unknown_fields(
         Keep::Merged(_, merged) => return Ok(with_value(put, merged)),
     };
     let can_ask = handler.is_none();
-    let Some(old) = &old else { return Ok(put) };
+    let Some(old) = old.as_ref().filter(|old| !is_within_outline(old, &outline)) else { return Ok(put) };
     // It may be nested too deeply to be read without its type.
     let tree = decode::<Tree>(old).ok();
     let dropped = tree.as_ref().map_or_else(Vec::new, |tree| dropped_untyped_fields(tree, &put, &outline));

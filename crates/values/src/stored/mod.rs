@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use self::identity::Place;
-pub use self::outlined::untyped_fields;
+pub use self::outlined::{is_within_outline, untyped_fields};
 pub use self::value::{Tree, Value, ValueError};
 use crate::cbor::{self, Form, Ignored};
 
