@@ -1,5 +1,6 @@
 //! The user's values, as runs store and send them.
 
+use std::cell::LazyCell;
 use std::fmt;
 
 use bytes::Bytes;
@@ -112,25 +113,30 @@ impl Payload {
 
     /// Fails unless it is a `T` with all its digits.
     pub(crate) fn check_exact<T: Serialize + DeserializeOwned>(&self, system: &System) -> Result<(), Error> {
-        if self.is_same_as(&Self::unlimited(&self.decode_in::<T>(system)?, self.form())?) {
+        let value: T = self.decode_in(system)?;
+        if self.is_written_by(&|form| Self::unlimited(&value, form))? {
             return Ok(());
         }
-        let rewrite = |json: &str| Self::rewritten::<T>(json, system);
-        exact::check(&self.to_string(), Narrowing::Rejected, &rewrite)
-            .map_err(|reason| Error::Unreadable { reason })
+        check_digits(&self.to_string(), &|json| Self::rewritten::<T>(json, system))
     }
 
     /// Reads it as a `T` that has all its digits and fields.
     pub(crate) fn decode_whole<T: Serialize + DeserializeOwned>(&self, system: &System) -> Result<T, Error> {
         let value = self.decode_in(system)?;
-        if self.is_same_as(&Self::unlimited(&value, self.form())?) {
-            return Ok(value);
+        if !self.is_written_by(&|form| Self::unlimited(&value, form))? {
+            check_digits_and_fields(&self.to_string(), &|json| Self::rewritten::<T>(json, system))?;
         }
-        self.check_exact::<T>(system)?;
-        match self.field_unknown_to::<T>(system) {
-            Some(field) => Err(Error::Unreadable { reason: format!("unknown field `{field}`") }),
-            None => Ok(value),
-        }
+        Ok(value)
+    }
+
+    /// Whether the value that was read from it is written as it is, and so has lost nothing.
+    fn is_written_by(&self, write: &dyn Fn(Form) -> Result<Self, Error>) -> Result<bool, Error> {
+        // A value from JSON has its ids as texts, but lacks the mark of the readable form.
+        let is_from_json = || {
+            write(Form::Readable)
+                .is_ok_and(|own| own.form() == Form::Readable && cbor::same_value(&self.0, &own.0))
+        };
+        Ok(self.is_same_as(&write(self.form())?) || (self.form() == Form::Compact && is_from_json()))
     }
 
     /// It may miss two spellings of one value. For a large one it knows more of them, because the exact comparison takes much memory.
@@ -226,8 +232,92 @@ impl fmt::Debug for Payload {
     }
 }
 
+/// Reads a JSON text as a type, and writes it again.
+type Rewrite<'a> = dyn Fn(&str) -> Option<String> + 'a;
+
+fn check_digits(text: &str, rewrite: &Rewrite<'_>) -> Result<(), Error> {
+    exact::check(text, Narrowing::Rejected, rewrite).map_err(|reason| Error::Unreadable { reason })
+}
+
+fn check_digits_and_fields(text: &str, rewrite: &Rewrite<'_>) -> Result<(), Error> {
+    let written = LazyCell::new(|| rewrite(text));
+    let rewrite = |trial: &str| if trial == text { (*written).clone() } else { rewrite(trial) };
+    check_digits(text, &rewrite)?;
+    match values::json::unknown_field(text, &rewrite) {
+        Some(field) => Err(Error::Unreadable { reason: format!("unknown field `{field}`") }),
+        None => Ok(()),
+    }
+}
+
 /// A quarter of what a turn may write, which also holds the run's state and its unread signals.
 pub(crate) const BYTES_MAX: usize = 256 << 10;
 /// The result of a step, and the input or result of a task, is stored over several turns.
 pub(crate) const STEP_BYTES_MAX: usize = 16 << 20;
 pub(crate) const PART_BYTES: usize = BYTES_MAX;
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::net::IpAddr;
+
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    struct Login {
+        from: IpAddr,
+        score: f32,
+    }
+
+    fn of_json(json: &str) -> Option<Payload> {
+        Payload::of(&Value::parse_exact(json).ok()?).ok()
+    }
+
+    fn rewrite(json: &str) -> Option<String> {
+        Some(
+            Payload::unlimited(&of_json(json)?.decode::<Vec<Login>>().ok()?, Form::Readable)
+                .ok()?
+                .to_string(),
+        )
+    }
+
+    #[test]
+    fn only_json_that_passes_the_checks_of_its_text_is_accepted_without_them() {
+        let is_accepted = |logins: &dyn Fn(Form) -> Result<Payload, Error>| {
+            let unmarked = logins(Form::Readable).unwrap().0.slice(Form::Readable.mark().len()..);
+            let payload = Payload(unmarked);
+            let read: Vec<Login> = payload.decode().unwrap();
+            let is_written = payload.is_written_by(&|form| Payload::unlimited(&read, form)).unwrap();
+            (is_written, check_digits_and_fields(&payload.to_string(), &rewrite).is_ok())
+        };
+        #[derive(Serialize)]
+        struct Further {
+            from: IpAddr,
+            score: f32,
+            note: Option<u8>,
+        }
+        let from = IpAddr::from([10, 0, 0, 1]);
+        let further = |note| move |form| Payload::unlimited(&[Further { from, score: 0.5, note }], form);
+        assert_eq!(
+            is_accepted(&|form| Payload::unlimited(&[Login { from, score: 0.5 }], form)),
+            (true, true)
+        );
+        assert_eq!(is_accepted(&further(None)), (false, true));
+        assert_eq!(is_accepted(&further(Some(1))), (false, false));
+    }
+
+    #[test]
+    fn both_checks_share_one_rewrite_of_the_text_and_keep_their_verdicts() {
+        for rest in [r#""score":0.5"#, r#""score":0.5,"score":1"#, r#""score":1,"note":2"#] {
+            let text = format!(r#"[{{"from":"10.0.0.1",{rest}}}]"#);
+            let rewrites = Cell::new(0);
+            let counting = |json: &str| {
+                rewrites.update(|count| count + usize::from(json == text));
+                rewrite(json)
+            };
+            let passes = check_digits(&text, &rewrite).is_ok()
+                && values::json::unknown_field(&text, &rewrite).is_none();
+            assert_eq!(check_digits_and_fields(&text, &counting).is_ok(), passes, "{text}");
+            assert_eq!((passes, rewrites.get()), (rest.ends_with("0.5"), 1), "{text}");
+        }
+    }
+}
