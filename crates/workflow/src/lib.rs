@@ -66,6 +66,8 @@ pub use client::kind::Kind;
 pub use client::queue::QueueHandle;
 pub use client::selection::{Selection, Tally};
 #[doc(hidden)]
+pub use client::summaries::Summaries;
+#[doc(hidden)]
 pub use client::testing as __testing;
 pub use client::updates::Updates;
 pub use client::views::{Listing, Viewed, Views};

@@ -24,9 +24,11 @@ impl<K: DeserializeOwned, O> Query<K, String, O> {
     ///
     /// The states are as those of a [`scan`](Durable::scan).
     pub fn with_states<S: GenServer + Wire>(self, kind: Server<S>) -> Query<K, (String, S), O> {
-        self.joined(Some(kind.name()), |system, key, value| {
-            listed::of_entry(system, key, value, decode_state::<S>)
-        })
+        self.with_states_of(Some(kind.name()))
+    }
+
+    pub(crate) fn with_states_of<S: Wire>(self, kind: Option<&str>) -> Query<K, (String, S), O> {
+        self.joined(kind, |system, key, value| listed::of_entry(system, key, value, decode_state::<S>))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use genserver::Wire;
 use keyed::Key;
 use serde::de::DeserializeOwned;
 use values::stored::{self, Value};
@@ -20,6 +21,11 @@ pub use values::keys::sorting::stored_key;
 
 pub use crate::client::query::ParsedPrefix;
 pub use crate::client::tool_query::{JsonBounds, ToolQuery};
+
+/// [`Query::with_states`], for a kind whose name is known only at run time.
+pub fn with_states<K: DeserializeOwned, S: Wire>(index: Query<K, String>) -> Query<K, (String, S)> {
+    index.with_states_of(None)
+}
 
 /// Exports and imports.
 pub trait ToolsCaller {

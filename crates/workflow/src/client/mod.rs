@@ -10,6 +10,7 @@ mod request;
 mod run;
 pub(crate) mod selection;
 mod settings;
+pub(crate) mod summaries;
 pub mod testing;
 pub(crate) mod updates;
 pub(crate) mod views;

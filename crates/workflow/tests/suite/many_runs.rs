@@ -6,7 +6,7 @@ use durable::Store;
 use netkernel::host;
 use sim::SECOND;
 use workflow::names::Signal;
-use workflow::{Action, Error, Failure, Filter, Resume, Status, Warning, Workflow};
+use workflow::{Action, Error, Failure, Filter, Resume, Status, Summaries, Warning, Workflow};
 
 use super::builds::{Site, shards};
 use super::flows::*;
@@ -66,6 +66,30 @@ fn filters_select_by_status_label_prefix_and_time_in_pages_of_any_size() {
             assert_eq!(flows(&store).matching(filter).count().await?, keys.len() as u64);
         }
         assert!(flows(&store).matching(all()).after("99:").is_err());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_list_gives_each_ended_run_the_summary_that_it_describes_and_keeps_its_cursors() {
+    with_flows(job, defaults, async |store, _| {
+        start_all(&store).await?;
+        run(&store, "a/2").cancel().await?;
+        pass(1).await;
+        for (status, count) in
+            [(Status::Completed, 4), (Status::Failed, 4), (Status::Cancelled, 1), (Status::Waiting, 3)]
+        {
+            let mut plain = flows(&store).list(status).rev();
+            let mut summaries = Summaries::new(flows(&store).list(status).rev());
+            for _ in 0..count {
+                let (key, summary) = summaries.take(1).await?.remove(0);
+                assert_eq!((&key, summaries.cursor()), (&plain.take(1).await?[0].1, plain.cursor()));
+                let mut described = run(&store, &key).describe().await?;
+                described.signals.clear();
+                assert_eq!(summary, status.has_ended().then_some(described));
+            }
+            assert_eq!(summaries.take(1).await?, []);
+        }
         Ok(())
     });
 }

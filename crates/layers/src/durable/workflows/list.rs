@@ -2,16 +2,16 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use control::{Failure, ListRuns, RUNS_MAX, RunInfo, RunPage};
 use durable::{KindInfo, Query};
 use futures_util::{StreamExt, stream};
 use serde::de::DeserializeOwned;
-use workflow::{Error, Status};
+use workflow::{Error, Status, Summaries};
 
 use super::bottlenecks::Bottlenecks;
-use super::info::undescribed;
+use super::info::{run_info, undescribed};
 use super::{named, not_spawned, now_ms, since_1970_ms};
 use crate::durable::DurableLayer;
 use crate::durable::names::{failure, invalid};
@@ -29,6 +29,7 @@ impl DurableLayer {
         let (limit, label) = (command.limit.clamp(1, RUNS_MAX) as usize, command.label.as_deref());
         let start = command.after.as_deref().map(parsed).transpose()?;
         let mut cursor = None;
+        let mut has_states = true;
         for section in sections(&command, &kinds)? {
             // A section's kind may have gone since the previous page.
             let after = match start {
@@ -36,13 +37,17 @@ impl DurableLayer {
                 Some((place, after)) if section.place() == place => Some(after),
                 _ => None,
             };
-            let (runs, wanted) = (self.runs(&section.kind.name), limit - page.runs.len());
-            let Rows { keys, last, has_more } = match section.status {
-                Some(status) if status.has_ended() => rows(runs.list(status).rev(), after, wanted).await?,
-                Some(status) => rows(runs.list(status), after, wanted).await?,
-                None => rows(runs.labelled(label.unwrap_or_default()), after, wanted).await?,
+            let wanted = limit - page.runs.len();
+            let mut ended = None;
+            if let Some(status) = section.ended_status().filter(|_| has_states) {
+                ended = self.ended_runs(&section.kind.name, status, after, wanted).await;
+                has_states = ended.is_some();
+            }
+            let Listed { runs, last, has_more } = match ended {
+                Some(listed) => listed,
+                None => self.any_runs(section, label, after, wanted).await?,
             };
-            page.runs.extend(self.described(section, keys).await);
+            page.runs.extend(runs);
             cursor = last.map(|last| section.cursor(&last)).or(cursor);
             if has_more {
                 page.next = cursor;
@@ -51,6 +56,54 @@ impl DurableLayer {
         }
         (page.kinds, page.now_ms) = (kinds.into_iter().map(|kind| kind.name).collect(), now_ms());
         Ok(page)
+    }
+
+    /// Reads the states of ended runs with their index, which saves a call for each.
+    ///
+    /// `None` after any error. A leader may be of an earlier release, or a state may be unreadable.
+    async fn ended_runs(
+        &self,
+        kind: &str,
+        status: Status,
+        after: Option<&str>,
+        wanted: usize,
+    ) -> Option<Listed> {
+        let list = self.runs(kind).list(status).rev().timeout(STATES_PATIENCE);
+        let mut summaries = Summaries::new(after.into_iter().fold(list, Query::after));
+        let mut runs = Vec::new();
+        while runs.len() < wanted {
+            let limit = (wanted - runs.len()).min(CALLS_AT_ONCE);
+            let taken = summaries.take(limit).await.ok()?;
+            let is_last = taken.len() < limit;
+            for (key, summary) in taken {
+                // Only its queue knows why a run waits there.
+                let mut summary = summary.filter(|summary| summary.queue.is_none())?;
+                summary.outcome.take_if(|outcome| outcome.is_ok());
+                runs.push(brief(run_info(kind, &key, summary)));
+            }
+            if is_last {
+                return Some(Listed { runs, last: summaries.cursor(), has_more: false });
+            }
+        }
+        let last = summaries.cursor();
+        let has_more = !summaries.take(1).await.ok()?.is_empty();
+        Some(Listed { runs, last, has_more })
+    }
+
+    async fn any_runs(
+        &self,
+        section: Section<'_>,
+        label: Option<&str>,
+        after: Option<&str>,
+        wanted: usize,
+    ) -> Result<Listed, Failure> {
+        let runs = self.runs(&section.kind.name);
+        let Rows { keys, last, has_more } = match section.status {
+            Some(status) if status.has_ended() => rows(runs.list(status).rev(), after, wanted).await?,
+            Some(status) => rows(runs.list(status), after, wanted).await?,
+            None => rows(runs.labelled(label.unwrap_or_default()), after, wanted).await?,
+        };
+        Ok(Listed { runs: self.described(section, keys).await, last, has_more })
     }
 
     /// A run that cannot describe itself is listed with what the index knows.
@@ -84,12 +137,25 @@ impl DurableLayer {
     }
 }
 
+/// The runs that one section adds to a page.
+struct Listed {
+    runs: Vec<RunInfo>,
+    /// The query's cursor after the last of them.
+    last: Option<String>,
+    has_more: bool,
+}
+
 /// Sections are listed in this order.
 type Place<'a> = (Option<Status>, &'a str);
 
 impl Section<'_> {
     fn place(&self) -> Place<'_> {
         (self.status, &self.kind.name)
+    }
+
+    /// Its status, if its runs have ended and can describe themselves.
+    fn ended_status(&self) -> Option<Status> {
+        self.status.filter(|status| status.has_ended() && self.kind.is_spawned)
     }
 
     fn cursor(&self, of_query: &str) -> String {
@@ -158,5 +224,8 @@ fn brief(mut run: RunInfo) -> RunInfo {
 }
 
 const LABELLED: &str = "label";
+/// It also bounds the states in memory, each of which may have a large result.
 const CALLS_AT_ONCE: usize = 64;
+/// A leader of release 0.1.6 refuses to list states, which looks like an outage. A command waits for that only once.
+const STATES_PATIENCE: Duration = Duration::from_secs(1);
 const PENDING_MAX: usize = 4;

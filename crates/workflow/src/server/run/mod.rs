@@ -282,6 +282,11 @@ impl Server {
         Payload::unlimited(&self.summary(signals).ok_or(Error::NotFound)?, Form::Compact)
     }
 
+    /// It reads no row, so a copy of the state has it too. That of an open run depends on its function.
+    pub(crate) fn summary_of_ended(&self) -> Option<Summary> {
+        matches!(self.phase, Phase::Ended { .. }).then(|| self.summary(Vec::new()))?
+    }
+
     fn summary(&self, signals: Vec<String>) -> Option<Summary> {
         let is_scheduled = matches!(self.phase, Phase::Scheduled(_));
         let mut summary = Summary {
