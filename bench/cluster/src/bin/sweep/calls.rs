@@ -23,6 +23,7 @@ pub async fn measure(meter: &Meter) -> Result<(), Failure> {
         calls.messages().await?;
         calls.states().await?;
         calls.over_http().await?;
+        calls.untyped_runs().await?;
     }
     Ok(())
 }
@@ -135,6 +136,25 @@ impl Calls<'_> {
             self.meter.measure(self.case(work, floor), post).await?;
         }
         Ok(())
+    }
+
+    /// The leader checks such an input against its type, as it does one from Python or the command line.
+    async fn untyped_runs(&self) -> Result<(), Failure> {
+        let inputs = (0..BODIES).map(|_| serde_json::to_string(&self.recipe.next()));
+        let inputs: Arc<[_]> = inputs.collect::<Result<_, _>>()?;
+        let connections = connect(self.meter, self.callers).await?;
+        let start = move |Call { caller, number }| {
+            let (connections, inputs) = (Arc::clone(&connections), Arc::clone(&inputs));
+            let path = format!("/api/workflows/pass/{}", new_key());
+            async move {
+                connections[caller]
+                    .lock()
+                    .await
+                    .request("PUT", &path, "", &inputs[number % inputs.len()])
+                    .await
+            }
+        };
+        self.meter.measure(self.case("http-run", "run"), start).await
     }
 }
 
