@@ -50,7 +50,7 @@ impl<S> Durable<S> {
     /// The server of a key of 1 to 255 bytes. Nothing is sent. Messages to another key fail as [`Error::Invalid`].
     pub fn key(&self, name: impl AsRef<str>) -> DurableAddr<S> {
         let key = Key::new(&self.kind, name.as_ref()).map_err(Error::from);
-        DurableAddr { client: Arc::clone(&self.client), key, declared: self.declared, server: PhantomData }
+        DurableAddr { client: self.client.for_handle(), key, declared: self.declared, server: PhantomData }
     }
 
     /// A server in the same shard as `other`, so that a [transaction](crate::Caller::atomically) over both is one write.
@@ -66,12 +66,12 @@ impl<S> Durable<S> {
             let is_beside = |key: &Key| finest.shard_of(key.as_str()) == finest.shard_of(other.as_str());
             Ok(keys.find(|key| key.as_ref().map_or(true, is_beside)).expect("one in 256 keys is")?)
         });
-        DurableAddr { client: Arc::clone(&self.client), key, declared: self.declared, server: PhantomData }
+        DurableAddr { client: self.client.for_handle(), key, declared: self.declared, server: PhantomData }
     }
 
     /// The stored keys that begin with `prefix`, in order. They are read in pages, and are not one snapshot.
     pub fn keys(&self, prefix: &str) -> Keys {
-        Keys(Scan::new(Arc::clone(&self.client), &self.kind, prefix, false))
+        Keys(Scan::new(self.client.for_handle(), &self.kind, prefix, false))
     }
 
     /// The entries of a [`Map`](crate::Map) in a key's state, or of a [`Log`](crate::Log) with `K` as `u64`. No handler runs.
@@ -85,7 +85,7 @@ impl<S> Durable<S> {
         field: &str,
     ) -> Query<K, V, K::Order> {
         let table = self.key(key).key.map(|key| Table::Collection { key, field: field.to_owned() });
-        Query::new(Arc::clone(&self.client), table)
+        Query::new(self.client.for_handle(), table)
     }
 
     /// The entries of a [`Log`](crate::Log) in a key's state from a number on, and those that later turns append.
@@ -93,7 +93,7 @@ impl<S> Durable<S> {
     ///
     /// This is for a name that is known only at run time. Otherwise use a [`Field`](crate::names::Field), which has the type.
     pub fn follow<T: DeserializeOwned>(&self, key: impl AsRef<str>, field: &str, from: u64) -> Follower<T> {
-        Follower::new(Arc::clone(&self.client), self.key(key).key, field, from)
+        Follower::new(self.client.for_handle(), self.key(key).key, field, from)
     }
 
     /// The values of an [index](crate::Kind::index), each with the name of a key that has it.
@@ -101,7 +101,7 @@ impl<S> Durable<S> {
     /// This is for a name that is known only at run time. Otherwise use an [`Index`](crate::names::Index), which has the type.
     pub fn index<V: MapKey + DeserializeOwned>(&self, name: &str) -> Query<V, String, V::Order> {
         Query::new(
-            Arc::clone(&self.client),
+            self.client.for_handle(),
             Ok(Table::Index { kind: self.kind.to_string(), name: name.to_owned() }),
         )
     }
@@ -291,7 +291,7 @@ impl<S> DurableAddr<S> {
             Err(error) => (Err(error), Signature::default()),
         };
         DurableCall {
-            client: Arc::clone(&self.client),
+            client: self.client.for_handle(),
             message,
             signatures: Signatures { message: signature, reply: Signature::default() },
             older: None,
@@ -349,7 +349,7 @@ impl<'de, S> Deserialize<'de> for DurableAddr<S> {
 impl<S> Clone for Durable<S> {
     fn clone(&self) -> Self {
         Self {
-            client: Arc::clone(&self.client),
+            client: self.client.for_handle(),
             kind: Arc::clone(&self.kind),
             declared: self.declared,
             server: PhantomData,
@@ -360,7 +360,7 @@ impl<S> Clone for Durable<S> {
 impl<S> Clone for DurableAddr<S> {
     fn clone(&self) -> Self {
         Self {
-            client: Arc::clone(&self.client),
+            client: self.client.for_handle(),
             key: self.key.clone(),
             declared: self.declared,
             server: PhantomData,

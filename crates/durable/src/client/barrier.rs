@@ -7,6 +7,8 @@ use std::pin::pin;
 
 enum Requests {
     Allowed,
+    /// Also those of [confined](super::replayed) handles.
+    InOperation,
     Reads(InTurn),
     /// With the target of the first that was held back.
     Barred(Option<String>),
@@ -23,14 +25,19 @@ pub fn without_requests<T>(run: impl FnOnce() -> T) -> (T, Option<String>) {
     let output = run();
     match REQUESTS.replace(Requests::Allowed) {
         Requests::Barred(first) => (output, first),
-        Requests::Allowed | Requests::Reads(_) => (output, None),
+        Requests::Allowed | Requests::InOperation | Requests::Reads(_) => (output, None),
     }
 }
 
-/// Runs `run` with its requests, even inside [`without_requests`].
+/// Runs an operation that no replay repeats. It has its requests, even inside [`without_requests`].
 pub fn with_requests<T>(run: impl FnOnce() -> T) -> T {
-    let _outer = Outer(REQUESTS.replace(Requests::Allowed));
+    let _outer = Outer(REQUESTS.replace(Requests::InOperation));
     run()
+}
+
+/// Whether this is inside [`with_requests`].
+pub(super) fn is_in_operation() -> bool {
+    REQUESTS.with_borrow(|requests| matches!(requests, Requests::InOperation))
 }
 
 /// Awaits `future` with its requests, even in a handler.
@@ -52,7 +59,7 @@ impl InTurn {
     pub fn current() -> Option<Self> {
         REQUESTS.with_borrow(|requests| match requests {
             Requests::Reads(turn) => Some(*turn),
-            Requests::Allowed | Requests::Barred(_) => None,
+            Requests::Allowed | Requests::InOperation | Requests::Barred(_) => None,
         })
     }
 
@@ -76,7 +83,7 @@ pub(super) fn allows_only_reads(store: u64) -> bool {
 /// Whether a request that begins now must wait for ever.
 pub(super) fn holds_back(target: &dyn Display) -> bool {
     REQUESTS.with_borrow_mut(|requests| match requests {
-        Requests::Allowed | Requests::Reads(_) => false,
+        Requests::Allowed | Requests::InOperation | Requests::Reads(_) => false,
         Requests::Barred(first) => {
             first.get_or_insert_with(|| target.to_string());
             true

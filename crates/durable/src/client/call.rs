@@ -86,7 +86,7 @@ impl<R> DurableCall<R> {
 
     pub(crate) fn copy_until(&self, deadline: Instant) -> Self {
         Self {
-            client: Arc::clone(&self.client),
+            client: self.client.for_handle(),
             message: self.message.clone(),
             signatures: self.signatures.clone(),
             older: self.older.clone(),

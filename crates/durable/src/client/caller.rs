@@ -20,8 +20,14 @@ use crate::format::rows::Page;
 use crate::format::wire::Operation;
 
 /// Calls a cluster's durable store, from a member or from outside. Cloning is cheap.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Caller(pub(crate) Arc<Client>);
+
+impl Clone for Caller {
+    fn clone(&self) -> Self {
+        Self(self.0.for_handle())
+    }
+}
 
 impl Caller {
     /// A caller that asks `members` where the leaders are. Keep one for each system.
@@ -45,7 +51,7 @@ impl Caller {
     /// This is for a name that is known only at run time. Otherwise use [`get`](Self::get) with a [`Server`](crate::names::Server).
     #[must_use]
     pub fn kind<S>(&self, kind: &str) -> Durable<S> {
-        Durable::new(Arc::clone(&self.0), kind)
+        Durable::new(self.0.for_handle(), kind)
     }
 
     /// The registers of a name of up to 63 bytes without `/`. They need no declaration.
@@ -53,7 +59,7 @@ impl Caller {
     /// This is for a name that is known only at run time. Otherwise use [`get`](Self::get) with a [`Register`](crate::names::Register).
     #[must_use]
     pub fn registers<T: Wire>(&self, name: &str) -> Registers<T> {
-        Registers::new(Arc::clone(&self.0), name)
+        Registers::new(self.0.for_handle(), name)
     }
 
     /// Runs calls to up to 256 different keys as one transaction: all their turns commit, or none.
@@ -84,14 +90,14 @@ impl Caller {
     /// }
     /// ```
     pub fn atomically<C: Calls>(&self, calls: C) -> Transaction<C> {
-        Transaction::new(Arc::clone(&self.0), calls)
+        Transaction::new(self.0.for_handle(), calls)
     }
 
     /// Reads a [stream](crate::Stream) from outside. The event type `E` is checked for each event.
     ///
     /// This is for a name that is known only at run time. Otherwise use [`get`](Self::get) with an [`EventStream`](crate::names::EventStream).
     pub fn events<E: DeserializeOwned + 'static>(&self, stream: &str) -> Events<E> {
-        Events::new(Arc::clone(&self.0), stream)
+        Events::new(self.0.for_handle(), stream)
     }
 
     /// Forgets the position of a consumer that the program no longer has, so that the stream keeps no events for it. Returns
@@ -147,7 +153,7 @@ impl Caller {
     ///
     /// [`Error::Unavailable`] if a shard has no leader.
     pub async fn backup(&self) -> Result<Backup, Error> {
-        Backup::begin(Arc::clone(&self.0)).await
+        Backup::begin(self.0.for_handle()).await
     }
 }
 

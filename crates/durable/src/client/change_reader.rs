@@ -105,12 +105,12 @@ impl Caller {
     ///
     /// This is for a name that is known only at run time. Otherwise use [`get`](Self::get) with [`Changes`](crate::names::Changes).
     pub fn changes(&self, kind: &str) -> ChangeReader<Value> {
-        ChangeReader::new(Arc::clone(&self.0), Subject { kind, field: None }, decode_untyped)
+        ChangeReader::new(self.0.for_handle(), Subject { kind, field: None }, decode_untyped)
     }
 
     /// Like [`changes`](Self::changes), for the collection in a field.
     pub fn row_changes(&self, kind: &str, field: &str) -> ChangeReader<RowChange<Value, Value>> {
-        ChangeReader::new(Arc::clone(&self.0), Subject { kind, field: Some(field) }, decode_row)
+        ChangeReader::new(self.0.for_handle(), Subject { kind, field: Some(field) }, decode_row)
     }
 
     /// Has a consumer get all keys again, for example because its mirror was lost. `feed` is the
@@ -177,7 +177,7 @@ impl<T: Send> ChangeReader<T> {
 
     async fn read(&mut self, waits: bool) -> Result<Option<ChangeBatch<T>>, Error> {
         let Self { pages, decode, skips_unreadable } = self;
-        let (client, mut changes) = (Arc::clone(&pages.client), Vec::new());
+        let (client, mut changes) = (pages.client.for_handle(), Vec::new());
         let mut accept = |events: &[StoredEvent]| {
             for event in events {
                 match Changed::decode(&client.system, event, *decode) {
@@ -328,7 +328,7 @@ impl Pages {
             Some(from) => FeedRead::Scan { floor: self.scan.floor, from },
             None => FeedRead::Events { from: position, waits },
         };
-        let (client, call) = (Arc::clone(&self.client), self.calls);
+        let (client, call) = (self.client.for_handle(), self.calls);
         let read = Operation::ReadFeed { feed: self.feed.clone(), read };
         let deadline = client.deadline(waits.then_some(POLL_TIMEOUT));
         self.polls.spawn(async move {

@@ -174,7 +174,7 @@ impl<E: DeserializeOwned + 'static> Events<E> {
     }
 
     fn ask(&mut self, route: Route, waits: bool) -> impl Future<Output = Answer> + use<E> {
-        let client = Arc::clone(&self.client);
+        let client = self.client.for_handle();
         let ShardPlace { next: from, term } = *self.position(route.shard);
         let read = Operation::Events { stream: self.stream.clone(), from, waits };
         let deadline = client.deadline((waits && from.is_some()).then_some(POLL_TIMEOUT));

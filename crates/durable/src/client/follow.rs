@@ -62,7 +62,7 @@ impl<T: DeserializeOwned> Follower<T> {
         let key = self.key.clone()?;
         let table = Table::Collection { key: key.clone(), field: self.field.clone() };
         let last =
-            Query::<u64, IgnoredAny>::new(Arc::clone(&self.client), Ok(table)).rev().take(1).await?.pop();
+            Query::<u64, IgnoredAny>::new(self.client.for_handle(), Ok(table)).rev().take(1).await?.pop();
         // The last entry comes with the log's id. An empty log names its next number in a gap.
         let from = Position { log: 0, number: last.map_or(u64::MAX, |(number, _)| number) };
         let follow = Operation::Follow { key: key.clone(), field: self.field.clone(), from };

@@ -1,7 +1,5 @@
 //! The queries whose values a leader converts to the current type: states, and the rows of all keys.
 
-use std::sync::Arc;
-
 use genserver::System;
 use serde::de::DeserializeOwned;
 
@@ -19,7 +17,7 @@ impl<S> Durable<S> {
     /// This is for a name that is known only at run time. Otherwise use a [`Field`](crate::names::Field), which has the types.
     pub fn scan_rows<K: DeserializeOwned, V: DeserializeOwned>(&self, field: &str) -> Query<String, (K, V)> {
         let table = Table::Rows { kind: self.kind.to_string(), field: field.to_owned() };
-        Query::decoded_by(Arc::clone(&self.client), Ok(table), |system, key, value| {
+        Query::decoded_by(self.client.for_handle(), Ok(table), |system, key, value| {
             match of_key(system, key, value, decode_row)? {
                 (name, RowChange::Set(key, value)) => Ok((name, (key, value))),
                 _ => Err(Error::UnreadableReply),
@@ -28,7 +26,7 @@ impl<S> Durable<S> {
     }
 
     pub(crate) fn scan_states<T>(&self, decode: DecodeRow<String, T>) -> Query<String, T> {
-        Query::decoded_by(Arc::clone(&self.client), Ok(Table::States { kind: self.kind.to_string() }), decode)
+        Query::decoded_by(self.client.for_handle(), Ok(Table::States { kind: self.kind.to_string() }), decode)
     }
 }
 

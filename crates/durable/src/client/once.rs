@@ -152,6 +152,7 @@ impl Client {
         if barrier::holds_back(key) {
             return pending().await;
         }
+        self.check_confinement(key)?;
         if let Some(bytes) = idempotency_key.map(str::len).filter(|bytes| !(1..=255).contains(bytes)) {
             return Err(Error::invalid(format_args!(
                 "an idempotency key of {bytes} bytes: expected 1 to 255"

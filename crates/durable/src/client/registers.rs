@@ -167,7 +167,7 @@ impl<T: Wire> Registers<T> {
     /// It stores a random default, as [`get`](Self::get) does.
     pub fn scan(&self, prefix: &str) -> Entries<T> {
         let (client, kind) = self.servers.parts();
-        let scan = Scan::new(Arc::clone(client), kind, prefix, true);
+        let scan = Scan::new(client.for_handle(), kind, prefix, true);
         Entries { scan, servers: self.servers.clone(), unsettled: None, value: PhantomData }
     }
 

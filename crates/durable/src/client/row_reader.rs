@@ -179,7 +179,7 @@ impl RowReader {
 
     /// A reader of the same rows that has neither a cursor nor read anything.
     pub(super) fn rewound(&self) -> Self {
-        let new = Self::new(Arc::clone(&self.client), self.table.clone(), self.model, self.key_type);
+        let new = Self::new(self.client.for_handle(), self.table.clone(), self.model, self.key_type);
         Self { selection: self.selection.clone(), timeout: self.timeout, ..new }
     }
 }

@@ -45,10 +45,10 @@ pub enum Change<T> {
 impl<T: Wire> Watch<T> {
     pub(crate) async fn start(client: &Arc<Client>, prefix: String) -> Result<Self, Error> {
         let ((sender, changes), mut task) = (mpsc::channel(CHANGES_MAX), JoinSet::new());
-        let source = Source { client: Arc::clone(client), prefix, sender };
+        let source = Source { client: client.for_handle(), prefix, sender };
         let polls = source.poll_all().await?;
         task.spawn(source.follow(polls));
-        Ok(Self { client: Arc::clone(client), changes, _task: task, value: PhantomData })
+        Ok(Self { client: client.for_handle(), changes, _task: task, value: PhantomData })
     }
 
     /// Waits for the next change. It also waits while a shard has no leader. It is cancel safe.

@@ -1,7 +1,6 @@
 //! The constant of a feed.
 
 use std::fmt;
-use std::sync::Arc;
 
 use genserver::{System, Wire};
 use serde::de::DeserializeOwned;
@@ -100,7 +99,7 @@ impl<T: 'static> Name for Changes<T> {
     type Handle = ChangeReader<T>;
 
     fn handle(self, store: &Caller) -> ChangeReader<T> {
-        ChangeReader::new(Arc::clone(&store.0), self.subject(), self.decode)
+        ChangeReader::new(store.0.for_handle(), self.subject(), self.decode)
     }
 }
 

@@ -337,7 +337,7 @@ impl<T: Wire> Name for Register<T> {
     type Handle = Registers<T>;
 
     fn handle(self, store: &Caller) -> Registers<T> {
-        Registers::new(Arc::clone(&store.0), self.name).expecting_its_type()
+        Registers::new(store.0.for_handle(), self.name).expecting_its_type()
     }
 }
 

@@ -13,6 +13,7 @@ use crate::client::address::DurableAddr;
 pub use crate::client::barrier::{InTurn, with_requests, without_requests};
 use crate::client::call::DurableCall;
 use crate::client::caller::{Caller, empty_scan};
+pub use crate::client::replayed::{ConfinedCaller, Replayed};
 pub use crate::client::work::Work;
 use crate::effects::Effects;
 pub use crate::effects::tombstones::{leave_tombstone, read_tombstone};
