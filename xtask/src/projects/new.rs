@@ -28,7 +28,7 @@ pub(super) fn check(root: &Path, program: &Path, home: &Path) -> Result<()> {
     replay(&fs::read_to_string(project.join("README.md"))?, &address)?;
     stop(node)?;
     check_token(&project, home)?;
-    check_clock_is_rejected(&project)
+    check_lints(&project)
 }
 
 fn service(project: &Path, home: &Path, address: &str) -> Command {
@@ -71,19 +71,27 @@ fn check_token(project: &Path, home: &Path) -> Result<()> {
     stop(node)
 }
 
-/// A unit test replays within one real second, so only the lint finds a workflow that reads the wall clock.
-fn check_clock_is_rejected(project: &Path) -> Result<()> {
+/// A unit test replays within one real second, and a journal does not show the item of a numbered step. So only the lints find these.
+fn check_lints(project: &Path) -> Result<()> {
     let file = project.join("src/order.rs");
-    let clock = "fn _stamp() -> std::time::SystemTime { std::time::SystemTime::now() }";
-    fs::write(&file, fs::read_to_string(&file)? + clock)?;
-    let mut command = cargo(project);
-    command.env_remove("CARGO_TARGET_DIR").env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
-    let output = command.args(["build", "--quiet"]).output()?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        !output.status.success() && errors.contains("use `wf.now`"),
-        "the lints accept the wall clock:\n{errors}"
-    );
+    let source = fs::read_to_string(&file)?;
+    for (mistake, remedy) in [
+        ("fn _stamp() -> std::time::SystemTime { std::time::SystemTime::now() }", "use `wf.now`"),
+        (
+            "fn _pay(wages: std::collections::HashMap<u8, u8>) { for _ in wages.into_iter().enumerate() {} }",
+            "use a `BTreeMap`",
+        ),
+    ] {
+        fs::write(&file, source.clone() + mistake)?;
+        let mut command = cargo(project);
+        command.env_remove("CARGO_TARGET_DIR").env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+        let output = command.args(["build", "--quiet"]).output()?;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        ensure!(
+            !output.status.success() && errors.contains(remedy),
+            "the lints accept `{mistake}`:\n{errors}"
+        );
+    }
     Ok(())
 }
 
