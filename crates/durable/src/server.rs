@@ -1,5 +1,6 @@
 //! The server of one key, whatever its type.
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -28,7 +29,7 @@ pub(crate) struct JsonCheck(pub(crate) Box<CheckJson>);
 type CheckJson = dyn Fn(JsonRequest) -> Result<(), JsonFailure> + Send + Sync;
 
 /// A [`Stepped`] server of any type.
-pub(crate) trait Server: Send {
+pub(crate) trait Server: Any + Send {
     fn stage_call(
         &mut self,
         callers: &Callers,
@@ -70,6 +71,18 @@ pub(crate) trait Server: Send {
     fn is_absent(&self) -> bool;
     /// Between two turns only, unless it is absent.
     fn state(&self) -> &dyn State;
+    fn drop_new_tasks(&mut self);
+    /// `other` is of the same kind. Between two turns only, unless one is absent.
+    fn swap_states(&mut self, other: &mut dyn Any);
+}
+
+/// How a server loses the changes that its encoding does not show.
+pub(crate) enum Undo {
+    /// Its type has no place for such a change.
+    Nothing,
+    /// It gets a state that was loaded anew, and its timers, tasks and kept replies go on.
+    Renew,
+    Reload,
 }
 
 impl<S: GenServer + Wire> Server for Stepped<S> {
@@ -168,6 +181,14 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
         self.state().expect("it has a state, and no turn is running")
     }
 
+    fn drop_new_tasks(&mut self) {
+        self.drop_new_tasks();
+    }
+
+    fn swap_states(&mut self, other: &mut dyn Any) {
+        self.swap_states(other.downcast_mut().expect("a kind has one type"));
+    }
+
     fn effects(&mut self) -> &mut Effects {
         self.cx().and_then(Cx::extension_mut).expect("no turn is running")
     }
@@ -175,13 +196,13 @@ impl<S: GenServer + Wire> Server for Stepped<S> {
 
 /// Call these between two turns only.
 impl dyn Server + '_ {
-    /// Whether it may have changed in a way that its encoding does not show. `is_awaited`: something of its key's would end with it.
-    pub(crate) fn may_hide_change(&mut self, system: &System, is_awaited: bool) -> bool {
+    /// What follows a refused turn without a visible effect. `is_awaited`: something of its key's would end with it.
+    pub(crate) fn undo(&mut self, system: &System, is_awaited: bool) -> Undo {
         match self.state().skipped_data() {
-            SkippedData::None => false,
-            SkippedData::Some => true,
+            SkippedData::None => Undo::Nothing,
+            SkippedData::Some => Undo::Reload,
             // Loading it again loses nothing, so that needs no evidence.
-            _ if !is_awaited && !self.expects_own_messages() => true,
+            _ if !is_awaited && !self.expects_own_messages() => Undo::Reload,
             declared => {
                 let state = self.state();
                 let skips = || {
@@ -190,7 +211,11 @@ impl dyn Server + '_ {
                         state.outline(&encoded)?.shows_skipped_field(declared == SkippedData::Unknown);
                     Some(is_larger || state.differs_from(&encoded)?)
                 };
-                contain(|| system.scope(|| in_state(None, true, skips).0)).ok().flatten().unwrap_or(true)
+                // A skipped field may keep track of a task, so the two end together where it shows.
+                match contain(|| system.scope(|| in_state(None, true, skips).0)) {
+                    Ok(Some(false)) => Undo::Renew,
+                    _ => Undo::Reload,
+                }
             }
         }
     }

@@ -37,6 +37,8 @@ pub struct Cx<S: GenServer> {
     pub(crate) has_started_timer: bool,
     /// The handler of a call has had only `&self` since this was last taken.
     pub(crate) is_read: bool,
+    /// Its server only prepares a state for another one, whose tasks are running.
+    pub(crate) drops_tasks: bool,
     extension: Option<Box<dyn Any + Send + Sync>>,
     pub(crate) resources: Resources,
 }
@@ -61,6 +63,7 @@ impl<S: GenServer> Cx<S> {
             has_started_background: false,
             has_started_timer: false,
             is_read: false,
+            drops_tasks: false,
             extension: None,
             resources,
         }
@@ -137,6 +140,9 @@ impl<S: GenServer> Cx<S> {
     /// of the handler that starts it. While [`tasks_max`](crate::Config::tasks_max) tasks are running, the server
     /// handles no ordinary messages. A panic in a task is logged, and has no other effect.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        if self.drops_tasks {
+            return;
+        }
         let process = Arc::clone(&self.process);
         let tasks = &mut self.background().tasks;
         while let Some(ended) = tasks.try_join_next() {

@@ -219,6 +219,29 @@ impl<S: GenServer> Stepped<S> {
         self.core.as_ref().map(|core| &core.server)
     }
 
+    /// From now on it drops each new task before that has run. It is for a server that only prepares a state for [another](Self::swap_states).
+    pub fn drop_new_tasks(&mut self) {
+        if let Some(cx) = self.cx() {
+            cx.drops_tasks = true;
+        }
+    }
+
+    /// Exchanges the states of two servers. Each keeps its context, and the fields of its state that hold kept replies, timers or monitors.
+    ///
+    /// # Panics
+    ///
+    /// One of them has no [state](Self::state).
+    pub fn swap_states(&mut self, other: &mut Self)
+    where
+        S: Wire,
+    {
+        let (Some(own), Some(other)) = (&mut self.core, &mut other.core) else {
+            panic!("a server has no state to exchange");
+        };
+        std::mem::swap(&mut own.server, &mut other.server);
+        own.server.__swap_handles(&mut other.server);
+    }
+
     /// The context. `None` during a turn, and after one has panicked.
     pub fn cx(&mut self) -> Option<&mut Cx<S>> {
         match &mut self.turn {

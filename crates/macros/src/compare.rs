@@ -4,14 +4,12 @@ use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
 use syn::{Data, DeriveInput};
 
-use crate::skipped::{has_option, is_plain, mentions};
+use crate::skipped::{has_option, is_packed, is_plain};
 
 /// An enum is compared as a whole. So is a packed struct, whose fields cannot be borrowed.
 pub(crate) fn of_item(item: &DeriveInput, genserver: &impl ToTokens) -> Option<TokenStream> {
-    let is_packed =
-        item.attrs.iter().any(|attribute| mentions(attribute.to_token_stream(), &|name| name == "packed"));
     match &item.data {
-        Data::Struct(data) if !is_packed => {
+        Data::Struct(data) if !is_packed(item) => {
             let fields = data.fields.members().zip(&data.fields);
             let read = fields.filter(|(_, field)| !has_option(&field.attrs, &SKIPS));
             of_fields(read.map(|(member, field)| (member, &field.ty)), genserver)

@@ -8,7 +8,7 @@ use syn::{Attribute, Data, DeriveInput, Error, Ident, LitInt, LitStr, Result, Ty
 
 use crate::compare;
 use crate::key_search::search_fields;
-use crate::skipped::skipped_data;
+use crate::skipped::{skipped_data, swap_handles};
 use crate::syntax::{Root, at, snake_case, without_self};
 
 /// The options `tag` and `version`, as far as they are given.
@@ -112,6 +112,7 @@ pub(crate) fn expand(item: &DeriveInput, root: Root) -> Result<TokenStream> {
         }
     });
     let skipped = skipped_data(item);
+    let swap_handles = swap_handles(item);
     let differs_from = compare::of_item(item, &genserver);
     let search_fields = search_fields(&item.data, &genserver);
     Ok(quote_spanned! {span=>
@@ -120,6 +121,7 @@ pub(crate) fn expand(item: &DeriveInput, root: Root) -> Result<TokenStream> {
             const SKIPPED_DATA: #genserver::__private::SkippedData = #genserver::__private::SkippedData::#skipped;
             #search_fields
             #differs_from
+            #swap_handles
         }
         #request
     })

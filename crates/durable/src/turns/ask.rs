@@ -64,7 +64,7 @@ impl Active {
                     Ok(changes) if changes.has_no_effect() => {
                         self.continue_after(changes.state, None);
                         self.answer(earlier).await?;
-                        self.undo_skipped_fields();
+                        self.undo_skipped_fields().await;
                     }
                     _ => self.unload(earlier),
                 }

@@ -157,7 +157,7 @@ impl Active {
         self.deferred.extend(deferred);
         match then {
             Then::Continue => {}
-            Then::UndoSkippedFields => self.undo_skipped_fields(),
+            Then::UndoSkippedFields => self.undo_skipped_fields().await,
             Then::EndLife => Box::pin(self.remove_void_receipts()).await?,
         }
         Ok(())

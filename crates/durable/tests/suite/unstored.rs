@@ -1,5 +1,6 @@
 //! What a server has only in memory: skipped fields, and its first state.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -20,6 +21,7 @@ const BUDGETS: Server<Budget> = Server::named("budgets");
 const TEAMS: Server<Team> = Server::named("teams");
 const AUCTIONS: Server<Auction> = Server::named("auctions");
 const DOORS: Server<Door> = Server::named("doors");
+const KILNS: Server<Kiln> = Server::named("kilns");
 const CARTS: Server<Cart> = Server::named("carts");
 
 #[derive(Default, Serialize, Deserialize, Wire)]
@@ -123,6 +125,86 @@ impl Auction {
     }
 }
 
+/// Neither a size nor a comparison shows the skipped fields of its parts.
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Kiln {
+    dial: Dial,
+    phase: Phase,
+    firings: Log<u8>,
+    #[serde(skip)]
+    watchers: Vec<ReplyTo<u64>>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Dial {
+    degrees: u64,
+    is_lit: bool,
+    #[serde(skip)]
+    clicks: u8,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+enum Phase {
+    #[default]
+    Cold,
+    Hot {
+        #[serde(skip)]
+        glances: u64,
+    },
+}
+
+thread_local!(static RESTARTED_FIRINGS: Cell<u32> = const { Cell::new(0) });
+
+#[server]
+impl Kiln {
+    fn init(&mut self, cx: &mut Cx<Self>) {
+        self.dial.clicks = 10;
+        if let Phase::Hot { .. } = self.phase {
+            cx.cast_when(async {
+                RESTARTED_FIRINGS.set(RESTARTED_FIRINGS.get() + 1);
+                KilnCool {}
+            });
+        }
+        // With a lit dial, each load changes the stored state.
+        self.dial.degrees += u64::from(self.dial.is_lit);
+    }
+
+    fn fire(&mut self, is_lit: bool, cx: &mut Cx<Self>) {
+        self.phase = Phase::Hot { glances: 0 };
+        self.dial.is_lit = is_lit;
+        self.firings.push(1);
+        cx.cast_when(async {
+            sleep(20 * SECOND).await;
+            KilnCool {}
+        });
+    }
+
+    fn glance(&mut self) -> Result<(), (u8, u64)> {
+        self.dial.clicks += 1;
+        let Phase::Hot { glances } = &mut self.phase else { return Ok(()) };
+        *glances += 1;
+        Err((self.dial.clicks, *glances))
+    }
+
+    fn degrees(&self) -> u64 {
+        self.dial.degrees
+    }
+
+    fn watch(&mut self, reply: ReplyTo<u64>) {
+        self.watchers.push(reply);
+    }
+
+    #[cast]
+    async fn cool(&mut self) {
+        self.phase = Phase::Cold;
+        self.firings.push(2);
+        let sum = self.firings.get(0).await.unwrap() + self.firings.get(1).await.unwrap();
+        for watcher in self.watchers.drain(..) {
+            watcher.send(sum.into());
+        }
+    }
+}
+
 #[derive(Serialize, Deserialize, Wire)]
 struct Cart {
     owner: String,
@@ -168,6 +250,7 @@ fn with_store<F: Future<Output = sim::Result> + Send + 'static>(test: fn(Arc<Sto
         TEAMS.declare(&member, Kind::default().timers_in_memory())?;
         AUCTIONS.declare(&member, Kind::default())?;
         DOORS.declare(&member, Kind::default().timers_in_memory())?;
+        KILNS.declare(&member, Kind::default())?;
         CARTS.declare(&member, Kind::new(first_cart).idle(SECOND))?;
         let store = member.open(shards(2)).await?;
         store.ready(30 * SECOND).await?;
@@ -207,6 +290,33 @@ fn an_err_undoes_the_change_of_a_skipped_field_that_only_a_comparison_shows() {
         let door = store.get(DOORS).key("front");
         door.close_later().await?;
         assert_eq!([door.press().await?, door.press().await?], [Err(1), Err(1)]);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_err_undoes_a_skipped_field_in_padding_or_in_a_variant_and_earlier_tasks_and_replies_go_on() {
+    with_store(|store| async move {
+        let kiln = store.get(KILNS).key("east");
+        kiln.fire(false).await?;
+        let glances = async {
+            sleep(SECOND).await;
+            [kiln.glance().await, kiln.glance().await]
+        };
+        let (watched, glances) = tokio::join!(kiln.watch().timeout(60 * SECOND), glances);
+        assert_eq!(glances, [Ok(Err((11, 1))), Ok(Err((11, 1)))]);
+        assert_eq!((watched, RESTARTED_FIRINGS.get()), (Ok(3), 0));
+        Ok(())
+    });
+}
+
+#[test]
+fn an_err_reloads_a_server_whose_init_changes_its_stored_state() {
+    with_store(|store| async move {
+        let kiln = store.get(KILNS).key("west");
+        kiln.fire(true).await?;
+        assert_eq!(kiln.glance().await?, Err((11, 1)));
+        assert_eq!(kiln.degrees().await?, 1);
         Ok(())
     });
 }

@@ -96,7 +96,7 @@ rows! {
 }
 
 /// A value that is deleted at a shard time; a state, its kind's `delete_after` later. Any such row can also be read as an `Expiring<()>`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Expiring<T> {
     pub(crate) expires_ms: Option<u64>,
     pub(crate) value: T,
