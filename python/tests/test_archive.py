@@ -10,6 +10,7 @@ from conftest import NodeOf
 
 def test_a_node_uploads_to_its_archive(node_of: NodeOf, tmp_path: Path) -> None:
     archive, deadline = tmp_path / "archive", time.monotonic() + 60
+    archive.mkdir()
     node_of("one", data_dir=tmp_path / "data", durable="one", shards=1, archive=archive)
     while not list(archive.glob("*/image-*")):
         assert time.monotonic() < deadline

@@ -234,7 +234,10 @@ fn app_of(layer: &str, folder: &Path) -> Result<Option<App>, Failure> {
     Ok(Some(match layer {
         "locks" | "table" => return Ok(None),
         "collections" => shelf::declare(App::new().server(counters)),
-        "archived" => archived(Archive::folder(folder.join(ARCHIVE))),
+        "archived" => {
+            std::fs::create_dir_all(folder.join(ARCHIVE))?;
+            archived(Archive::folder(folder.join(ARCHIVE)))
+        }
         "s3" => archived(BUCKET.parse()?),
         "accounts" => App::new()
             .settings(with_shards(GROWING))

@@ -21,7 +21,7 @@ x-environment: &environment
   CLUSTERLUCK_MEET: ash:7022,birch:7022,cedar:7022
   # The node that founds the store at the first start. `App::founder` in your code would override it.
   CLUSTERLUCK_DURABLE: ash
-  # Nodes with empty volumes do not become ready while this has a store. A new or restored store needs another folder.
+  # Nodes with empty volumes do not become ready while this is missing or has a store. A new or restored store needs another folder.
   CLUSTERLUCK_ARCHIVE: /archive/store
   CLUSTERLUCK_LISTEN: 0.0.0.0:7022
   CLUSTERLUCK_METRICS_LISTEN: 0.0.0.0:9122

@@ -125,7 +125,7 @@ spec:
             # The node that founds the store at the first start. `App::founder` in your code would override it.
             - name: CLUSTERLUCK_DURABLE
               value: app-0
-            # Nodes with empty volumes do not become ready while this has a store. A new or restored store needs another folder.
+            # Nodes with empty volumes do not become ready while this is missing or has a store. A new or restored store needs another folder.
             - name: CLUSTERLUCK_ARCHIVE
               value: /archive/store
             - name: CLUSTERLUCK_DATA_DIR

@@ -35,6 +35,7 @@ impl<'a> Application<'a> {
     async fn start(place: &'a Place) -> Self {
         let shop = Cluster::builder("shop").cookie_file(place.cookie()).data_dir(place.path().join("shop"));
         let shop = shop.keyed("carts", |_: &str| Cart(0)).start().await.unwrap();
+        std::fs::create_dir_all(place.path().join("archive")).unwrap();
         let archive = clusterluck::durable::Archive::folder(place.path().join("archive"));
         let store =
             shop.open_store(Some("shop"), |store| store.shards(2).copies(1).archive(archive)).await.unwrap();

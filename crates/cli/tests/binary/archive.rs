@@ -51,6 +51,7 @@ async fn an_operator_undoes_a_bad_deploy_and_restores_the_store_after_the_loss_o
     let place = Place::new();
     let [data, archive, copy] =
         ["data", "archive", "copy"].map(|name| place.path().join(name).display().to_string());
+    fs::create_dir(&archive).unwrap();
     let node = start(&place, &data, &["--archive", &archive]).await;
     let list = from_runbooks("durable archive <location>", &[&archive]);
     let is_archived = async |time: &str| {
@@ -142,6 +143,7 @@ async fn an_operator_undoes_a_bad_deploy_and_restores_the_store_after_the_loss_o
 async fn a_node_without_its_mount_begins_an_archive_only_on_command() {
     let place = Place::new();
     let [data, archive] = ["data", "archive"].map(|name| place.path().join(name).display().to_string());
+    fs::create_dir(&archive).unwrap();
     let has_point = async || place.run(&["durable", "archive", &archive]).await.success;
     let node = start(&place, &data, &["--archive", &archive]).await;
     eventually("the archive has begun", async || has_point().await).await;

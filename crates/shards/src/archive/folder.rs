@@ -25,6 +25,11 @@ pub(super) struct FolderObjects {
     prepared: Mutex<BTreeSet<String>>,
 }
 
+/// The error of a listing. One request then distinguishes a missing folder from an empty one, even while its volume is being mounted.
+#[derive(Debug, thiserror::Error)]
+#[error("the folder does not exist")]
+pub(super) struct NoFolder;
+
 impl FolderObjects {
     pub(super) fn new(path: PathBuf) -> Self {
         let threads = || Arc::new(Semaphore::new(REQUESTS_AT_ONCE));
@@ -94,7 +99,12 @@ impl Objects for FolderObjects {
     }
 
     fn list_top(&self) -> BoxFuture<'_, io::Result<Vec<String>>> {
-        self.run(&self.threads, "", |path| unless_missing(storage::list(path)))
+        self.run(&self.threads, "", |path| match storage::list(path) {
+            Err(error) if error.source.kind() == ErrorKind::NotFound => {
+                Err(io::Error::new(ErrorKind::NotFound, NoFolder))
+            }
+            listed => listed.map_err(with_cause),
+        })
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {

@@ -86,8 +86,18 @@ pub struct Archive {
     pub(crate) keep: Duration,
 }
 
+/// Whose history an archive has.
+pub(crate) enum Owner {
+    Nobody,
+    Store(StoreInfo),
+    /// It is unknown, because the folder may be on a volume that is not mounted.
+    NoFolder,
+}
+
 impl Archive {
-    /// An archive in a folder, which is created if necessary. For more than one machine it must be on a shared volume.
+    /// An archive in a folder. For more than one machine it must be on a shared volume.
+    ///
+    /// No store is founded until the folder exists, because it may be on a volume that is not mounted. A store that exists creates it.
     ///
     /// A near miss, such as `~/backups`, `host:/backups` or a URL, fails the start of the store and every read.
     pub fn folder(path: impl Into<PathBuf>) -> Self {
@@ -118,9 +128,10 @@ impl Archive {
         self
     }
 
-    /// The store whose history it has, if any.
-    pub(crate) async fn owner(&self) -> Result<Option<StoreInfo>, ArchiveError> {
-        self.identify(&self.list_top().await?)
+    /// The store whose history it has.
+    pub(crate) async fn owner(&self) -> Result<Owner, ArchiveError> {
+        let Some(names) = self.list_top_if_present().await? else { return Ok(Owner::NoFolder) };
+        Ok(self.identify(&names)?.map_or(Owner::Nobody, Owner::Store))
     }
 
     fn identify(&self, names: &[String]) -> Result<Option<StoreInfo>, ArchiveError> {

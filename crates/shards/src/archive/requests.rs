@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::attempt::{self, SILENCE_MAX};
+use super::folder::NoFolder;
 use super::{Archive, ArchiveError, ObjectPage};
 use crate::sync::locked;
 
@@ -95,8 +96,24 @@ impl Archive {
         Ok(!matches!(self.find(None, SILENCE_MAX, name).await?, Found::Missing))
     }
 
+    /// A folder that does not exist has no names.
     pub(crate) async fn list_top(&self) -> Result<Vec<String>, ArchiveError> {
-        self.request(None, SILENCE_MAX, || self.objects.list_top()).await
+        Ok(self.list_top_if_present().await?.unwrap_or_default())
+    }
+
+    /// `None` if it is a folder that does not exist.
+    pub(super) async fn list_top_if_present(&self) -> Result<Option<Vec<String>>, ArchiveError> {
+        let list = || -> BoxFuture<'_, _> {
+            Box::pin(async {
+                match self.objects.list_top().await {
+                    Err(error) if matches!(error.get_ref(), Some(cause) if cause.is::<NoFolder>()) => {
+                        Ok(None)
+                    }
+                    listed => listed.map(Some),
+                }
+            })
+        };
+        self.request(None, SILENCE_MAX, list).await
     }
 
     pub(crate) async fn list_page(&self, folder: &str, after: &str) -> Result<ObjectPage, ArchiveError> {

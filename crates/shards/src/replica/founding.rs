@@ -12,6 +12,7 @@ use super::peers::{Standing, too_old};
 use super::replicas::Hosting;
 use super::shard::RETRY;
 use super::{Node, configuration};
+use crate::archive::Owner;
 use crate::disk::{Broken, Head};
 use crate::error::Error;
 use crate::format::{NamedFounder, ShardId, StoreInfo, encode, rows};
@@ -32,8 +33,7 @@ pub(super) struct Founding {
 enum Contents {
     #[default]
     Unknown,
-    Empty,
-    Store(u64),
+    Listed(Owner),
     Failure(String),
 }
 
@@ -92,8 +92,7 @@ pub(super) async fn watch_archive(node: Arc<Node>) {
     let Some(archive) = &node.settings.archive else { return };
     while node.disk.store().is_none() {
         let contents = match archive.owner().await {
-            Ok(None) => Contents::Empty,
-            Ok(Some(store)) => Contents::Store(store.id),
+            Ok(owner) => Contents::Listed(owner),
             Err(error) => Contents::Failure(error.to_string()),
         };
         *locked(&node.founding.archive) = contents;
@@ -163,12 +162,16 @@ fn obstacle(node: &Node) -> Option<String> {
 fn archived_store(node: &Node) -> Option<String> {
     let archive = node.settings.archive.as_ref()?;
     match &*locked(&node.founding.archive) {
-        Contents::Empty => None,
+        Contents::Listed(Owner::Nobody) => None,
+        Contents::Listed(Owner::NoFolder) => Some(format!(
+            "the archive's folder {archive} does not exist, so its volume may be unmounted and have a store. Mount it, or correct \
+             the setting. Only at the first start of a new store, create the folder with `mkdir`, for the user of this node"
+        )),
         Contents::Unknown => {
             Some(format!("the archive {archive}, which may have a store, has not answered yet"))
         }
         Contents::Failure(error) => Some(format!("its archive may have a store: {error}")),
-        Contents::Store(store) => Some(format!(
+        Contents::Listed(Owner::Store(StoreInfo { id: store, .. })) => Some(format!(
             "this node has no store, and its archive has the store {store:016x}. Check the data directory. If all disks are lost, \
              stop the founder and run `clusterluck durable restore --archive {archive} --node <id> --data-dir <folder>`. \
              A new store needs a new archive"

@@ -167,9 +167,30 @@ fn a_node_uploads_although_the_object_that_names_the_store_is_private() {
 }
 
 #[test]
+fn no_store_is_founded_until_the_folder_of_its_archive_exists() {
+    in_a_world(|world| async move {
+        let settings = || Settings::default().shards(1).archive(Archive::folder("/backup/shop"));
+        let site = Site::new(&world, world.start(1, move |node| member(node, settings())).await?);
+        // An unmounted volume leaves its mount point.
+        site.nodes.on("n1", |_| async { storage::create_dir_all("/backup".as_ref()) }).await??;
+        world.run_for(10 * SECOND).await;
+        let error = site.put("n1", "tea", 1, "green").await.unwrap_err().to_string();
+        assert!(error.contains("/backup/shop does not exist") && error.contains("mkdir"), "{error}");
+
+        site.nodes.on("n1", |_| async { storage::create_dir_all("/backup/shop".as_ref()) }).await??;
+        world.run_for(10 * SECOND).await;
+        site.put("n1", "tea", 1, "green").await?;
+        Ok(())
+    });
+}
+
+#[test]
 fn a_folder_that_is_too_full_for_uploads_is_still_merged() {
     in_a_world(|world| async move {
-        let program = |node| member(node, Settings::default().shards(1).archive(Archive::folder("/archive")));
+        let program = |node| async {
+            storage::create_dir_all("/archive".as_ref())?;
+            member(node, Settings::default().shards(1).archive(Archive::folder("/archive"))).await
+        };
         let site = Site::new(&world, world.start(1, program).await?);
         for version in 1..=8 {
             world.run_for(5 * SECOND).await;

@@ -211,6 +211,9 @@ impl Platform {
 
     /// Starts all nodes, and checks that they have one store and one archive.
     async fn found_store(&self) -> Vec<Node<'_>> {
+        // The guide has this step for each platform.
+        let first = &self.machines[0];
+        std::fs::create_dir_all(self.folder(first, &first.variables["CLUSTERLUCK_ARCHIVE"])).unwrap();
         let nodes = Vec::from_iter((0..self.machines.len()).map(|nth| self.start(nth, None)));
         for (total, node) in (1..).zip(&nodes) {
             until_ready(node).await;
