@@ -128,6 +128,7 @@ fn report(check: &DataCheck) -> serde_json::Value {
         "unreadable": check.unreadable,
         "losing": check.losing,
         "renamed": check.renamed,
+        "shortened": check.shortened,
         "examples": check.examples,
         "refusals": check.refusals,
         "_report": check.to_string(),

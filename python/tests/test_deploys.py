@@ -52,6 +52,16 @@ def test_a_renamed_optional_field_is_refused_until_it_has_an_alias(start: Start)
         assert script(customers, lambda customer: customer.blocked_for) == "fraud"
 
 
+def test_a_list_that_becomes_a_set_is_refused(start: Start) -> None:
+    def post(tags: Any, empty: Any) -> type:
+        return make_dataclass("Post", [("tags", tags, field(default_factory=empty))], bases=(Scripted,))
+
+    with start() as node:
+        script(node.serve_durable("posts", post(list[int], list)), lambda it: it.tags.extend([7, 7]))
+    with start() as node, pytest.raises(DeployRefused, match="`tags` has changed from a list to a set"):
+        node.serve_durable("posts", post(set[int], set))
+
+
 def test_a_retired_field_may_go_while_another_comes(start: Start) -> None:
     fill(start)
     with start() as node:

@@ -45,7 +45,7 @@ class DeployCheck:
     """How a program reads the stored data. `str` gives a report for people."""
 
     is_clean: bool
-    """Whether the program would start, read every value, and hide no field behind a new name."""
+    """Whether the program would start, read every value whole, and hide no field behind a new name."""
     values: int
     """The states, rows, keys of maps, reminders and waiting messages that were read."""
     unreadable: int
@@ -54,6 +54,8 @@ class DeployCheck:
     """Those with a stored field that their class lacks."""
     renamed: int
     """Those among the losing values that also lack a field of their class, as after a rename."""
+    shortened: int
+    """Those with a list that would lose elements at their next write, as in a set."""
     examples: list[str]
     """A few of those values, each with its key and the reason."""
     refusals: list[str]

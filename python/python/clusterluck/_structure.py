@@ -56,7 +56,7 @@ def for_deploy(state: StateClass) -> tuple[int, list[int], str]:
 
 
 class _Walk:
-    """For a deploy it also describes required fields, collections, literals and the lengths of tuples."""
+    """For a deploy it also describes required fields, collections, sets, literals and the lengths of tuples."""
 
     def __init__(self, *, is_for_deploy: bool) -> None:
         self._is_for_deploy = is_for_deploy
@@ -101,6 +101,8 @@ class _Walk:
         parts = [self.structure(part, within) for part in get_args(of) if part is not ...]
         if issubclass(origin, Mapping) and len(parts) == 2:
             return {"Map": parts}
+        if self._is_for_deploy and issubclass(origin, AbstractSet) and len(parts) == 1:
+            return {"Set": parts[0]}
         return {"List": parts[0]} if issubclass(origin, Sequence | AbstractSet) and len(parts) == 1 else "Any"
 
     def _struct(self, of: Any, within: tuple[Any, ...]) -> object:

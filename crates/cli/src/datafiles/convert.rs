@@ -275,6 +275,7 @@ impl Converter {
             | Structure::Log(_)
             | Structure::Rows(..)
             | Structure::Closed(_)
+            | Structure::Set(_)
             | Structure::Ignored => Ok(self.untyped(cell)?),
             Structure::Text if !is_compound => Err(wrong("is not a text: put it in quotes")),
             Structure::Unit => Err(wrong("is not null")),

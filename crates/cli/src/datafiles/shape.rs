@@ -145,6 +145,7 @@ pub(crate) fn usual_defaults(of: &Structure) -> Vec<Tree> {
         | Structure::Log(_)
         | Structure::Rows(..)
         | Structure::Closed(_)
+        | Structure::Set(_)
         | Structure::Ignored => Vec::new(),
     }
 }

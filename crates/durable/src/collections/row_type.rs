@@ -109,7 +109,7 @@ impl DeclaredCollection {
         let mut optional =
             |parts: Vec<&Structure>| parts.into_iter().for_each(|part| Self::find(part, None, types, found));
         match structure.opened() {
-            Structure::Option(part) | Structure::List(part) => optional(vec![part]),
+            Structure::Option(part) | Structure::List(part) | Structure::Set(part) => optional(vec![part]),
             Structure::Map(key, value) => optional(vec![key, value]),
             Structure::Tuple(parts) => optional(parts.iter().collect()),
             Structure::Enum(variants) => optional(variants.iter().map(|variant| &variant.of).collect()),

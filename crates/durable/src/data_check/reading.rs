@@ -79,16 +79,20 @@ impl<'a> Reader<'a> {
         Ok(read)
     }
 
-    fn state(&mut self, kind: &dyn AnyKind, state: &Tagged) -> Result<(Vec<Loss>, Vec<Collection>), String> {
+    fn state(&mut self, kind: &dyn AnyKind, state: &Tagged) -> Result<(Finding, Vec<Collection>), String> {
         let system = self.system;
         let (_, ignored) = kind.examine(system, state).map_err(|unsound| unsound.to_string())?;
         let rewrite = |body: &[u8], form| {
             kind.rewrite(system, &Tagged { body: Bytes::copy_from_slice(body), ..state.clone() }, form)
         };
-        let losses = losses(&state.body, &ignored, &rewrite)?;
+        let finding = match kind.is_current(state) {
+            true => compare(&state.body, &ignored, &rewrite)?,
+            // An upgrade drops elements on purpose.
+            false => Finding::Read(losses(&state.body, &ignored, &rewrite)?),
+        };
         let stored = Header::all_of(state);
         if stored.iter().all(|(_, header)| header.len() == 0) {
-            return Ok((losses, Vec::new()));
+            return Ok((finding, Vec::new()));
         }
         let (_, _, typed) = kind.rewrite_with_collections(system, state, Form::Compact)?;
         let collection = |(field, header): (String, Header)| {
@@ -96,16 +100,16 @@ impl<'a> Reader<'a> {
             let of = *self.row_types.entry(name).or_insert_with(|| kind.row_type(name));
             Some(Collection { field, header, of })
         };
-        Ok((losses, stored.into_iter().filter_map(collection).collect()))
+        Ok((finding, stored.into_iter().filter_map(collection).collect()))
     }
 
-    fn register(&self, of: ValueType, register: &Register) -> Result<Vec<Loss>, String> {
-        let Some(value) = &register.value else { return Ok(Vec::new()) };
+    fn register(&self, of: ValueType, register: &Register) -> Result<Finding, String> {
+        let Some(value) = &register.value else { return Ok(WHOLE) };
         let rewrite = |body: &[u8], form| self.contained(|| (of.rewrite_as)(body, form));
         let read = register.named_by_signature().map(|named| (rewrite(&named, Form::Readable), named));
         if self.contained(|| Ok(of.current(self.system, register)))?.is_some() {
-            let Some((Ok((_, ignored)), named)) = read else { return Ok(Vec::new()) };
-            return losses(&named, &ignored, &rewrite);
+            let Some((Ok((_, ignored)), named)) = read else { return Ok(WHOLE) };
+            return compare(&named, &ignored, &rewrite);
         }
         Err(match read {
             _ if (value.tag.as_str(), value.version) != (of.tag, of.version) => {
@@ -138,7 +142,7 @@ impl<'a> Reader<'a> {
             if is_map {
                 (of.check_key)(key)?;
             }
-            losses(value, &(of.read)(value)?, &of.rewrite)
+            compare(value, &(of.read)(value)?, &of.rewrite)
         };
         Ok(rows.iter().map(|row| finding(self.contained(|| read(row)))).collect())
     }
@@ -146,7 +150,7 @@ impl<'a> Reader<'a> {
     pub(super) async fn message(&mut self, key: &Key, message: &Tagged) -> Finding {
         // The call of a workflow is withdrawn by the next leader, and sent again.
         if message.is::<Ask>() || message.is::<Withdraw>() {
-            return Finding::Read(Vec::new());
+            return WHOLE;
         }
         match self.of {
             Types::Registers(of) => finding(match untagged::<Put>(message) {
@@ -155,12 +159,12 @@ impl<'a> Reader<'a> {
                 }
                 None => Err("it is no write of a register".to_owned()),
             }),
-            Types::Kind(kind) => finding(self.cast(kind, key, message).await.map(|()| Vec::new()).map_err(
-                |error| match error {
+            Types::Kind(kind) => {
+                finding(self.cast(kind, key, message).await.map(|()| WHOLE).map_err(|error| match error {
                     Error::RolledBack { reason } | Error::Invalid { reason } => reason,
                     error => error.to_string(),
-                },
-            )),
+                }))
+            }
         }
     }
 
@@ -178,6 +182,19 @@ impl<'a> Reader<'a> {
 
     fn contained<T>(&self, read: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
         contain(|| self.system.scope(read)).map_err(|_| "decoding it panicked")?
+    }
+}
+
+/// What the next write of a value would leave out.
+fn compare(stored: &[u8], ignored: &Ignored, rewrite: &Rewrite<'_>) -> Result<Finding, String> {
+    // A value that is too deep to be read without its type is not compared.
+    let shortened = || {
+        let (written, _) = rewrite(stored, ignored.form).ok().filter(|(written, _)| written != stored)?;
+        edits::shortened_list(&stored::decode(stored).ok()?, &stored::decode(&written).ok()?)
+    };
+    match shortened() {
+        Some(path) => Ok(Finding::Shortened(path)),
+        None => losses(stored, ignored, rewrite).map(Finding::Read),
     }
 }
 
@@ -208,7 +225,7 @@ async fn foreign_states(
         let filled = Header::all_in(&written).into_iter().filter(|(_, header)| header.len() > 0);
         let collections = filled.map(|(field, header)| Collection { field, header, of: None }).collect();
         // An upgrade drops fields on purpose.
-        Ok((if version == current { unwritten(&stored, &written) } else { Vec::new() }, collections))
+        Ok((if version == current { unwritten(&stored, &written) } else { WHOLE }, collections))
     };
     Ok(plain.into_iter().zip(written).map(compare).map(split).collect())
 }
@@ -229,18 +246,21 @@ async fn foreign_rows(
     Ok(values.iter().zip(written).map(compare).map(finding).collect())
 }
 
-fn unwritten(stored: &Tree, written: &Tree) -> Vec<Loss> {
-    let fields = edits::unwritten_fields(stored, written).into_iter();
-    fields.map(|(field, may_be_renamed)| Loss { field, may_be_renamed }).collect()
-}
-
-fn finding(read: Result<Vec<Loss>, String>) -> Finding {
-    read.map_or_else(Finding::Unreadable, Finding::Read)
-}
-
-fn split(read: Result<(Vec<Loss>, Vec<Collection>), String>) -> (Finding, Vec<Collection>) {
-    match read {
-        Ok((losses, collections)) => (Finding::Read(losses), collections),
-        Err(reason) => (Finding::Unreadable(reason), Vec::new()),
+fn unwritten(stored: &Tree, written: &Tree) -> Finding {
+    if let Some(path) = edits::shortened_list(stored, written) {
+        return Finding::Shortened(path);
     }
+    let fields = edits::unwritten_fields(stored, written).into_iter();
+    Finding::Read(fields.map(|(field, may_be_renamed)| Loss { field, may_be_renamed }).collect())
 }
+
+fn finding(read: Result<Finding, String>) -> Finding {
+    read.unwrap_or_else(Finding::Unreadable)
+}
+
+fn split(read: Result<(Finding, Vec<Collection>), String>) -> (Finding, Vec<Collection>) {
+    read.unwrap_or_else(|reason| (Finding::Unreadable(reason), Vec::new()))
+}
+
+/// A value that loses nothing.
+const WHOLE: Finding = Finding::Read(Vec::new());

@@ -21,6 +21,8 @@ pub struct DataCheck {
     pub losing: u64,
     /// Those among them where that may be a rename which the start cannot see, as in a flattened or tagged part.
     pub renamed: u64,
+    /// The values with a list that would lose elements at their next write, as in a set.
+    pub shortened: u64,
     /// The rows whose type is unknown, because a struct around their collection does not derive `Wire`.
     pub unchecked: u64,
     /// A few values of each sort, with their keys and reasons.
@@ -32,6 +34,8 @@ pub struct DataCheck {
 /// What a type makes of one value.
 pub(super) enum Finding {
     Read(Vec<Loss>),
+    /// The path of a list that would lose elements.
+    Shortened(String),
     Unreadable(String),
     Unchecked(String),
 }
@@ -43,10 +47,10 @@ pub(super) struct Loss {
 }
 
 impl DataCheck {
-    /// Whether the build would start, and read every value. A field that is only removed does not count.
+    /// Whether the build would start, and read every value whole. A field that is only removed does not count.
     #[must_use]
     pub fn is_clean(&self) -> bool {
-        self.refusals.is_empty() && self.unreadable == 0 && self.renamed == 0 && self.unchecked == 0
+        self.refusals.is_empty() && [self.unreadable, self.renamed, self.shortened, self.unchecked] == [0; 4]
     }
 
     /// `what` is empty for a state.
@@ -55,6 +59,14 @@ impl DataCheck {
         let (count, reason) = match finding {
             Finding::Unreadable(reason) => (increased(&mut self.unreadable), reason),
             Finding::Unchecked(reason) => (increased(&mut self.unchecked), reason),
+            Finding::Shortened(path) => {
+                let list = if path.is_empty() { "it".to_owned() } else { format!("`{path}`") };
+                let advice = "keep its type, or convert it in a new version";
+                (
+                    increased(&mut self.shortened),
+                    format!("{list} would lose elements, such as duplicates: {advice}"),
+                )
+            }
             Finding::Read(losses) => match losses.iter().max_by_key(|loss| loss.may_be_renamed) {
                 None => return,
                 Some(Loss { field, may_be_renamed: true }) => {
@@ -81,11 +93,14 @@ fn increased(count: &mut u64) -> u64 {
 
 impl fmt::Display for DataCheck {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { values, unreadable, losing, unchecked, .. } = self;
+        let Self { values, unreadable, losing, shortened, unchecked, .. } = self;
         write!(
             formatter,
             "{unreadable} of {values} stored values would be unreadable, and {losing} would lose a field"
         )?;
+        if *shortened > 0 {
+            write!(formatter, "; {shortened} would lose elements")?;
+        }
         if *unchecked > 0 {
             write!(formatter, "; {unchecked} were not checked")?;
         }

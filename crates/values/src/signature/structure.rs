@@ -42,7 +42,7 @@ pub enum Structure {
     Bytes,
     /// Null, or this.
     Option(Box<Structure>),
-    /// A list or a set.
+    /// A list. Except in a stored type, it may be a set.
     List(Box<Structure>),
     /// The keys and the values of a map. A struct with a flattened field is one too.
     Map(Box<Structure>, Box<Structure>),
@@ -60,6 +60,8 @@ pub enum Structure {
     Closed(Box<Structure>),
     /// A field that the program has removed, and reads only to delete it.
     Ignored,
+    /// A set, which drops the duplicates and the order of a list.
+    Set(Box<Structure>),
 }
 
 /// What a date or a time consists of.
@@ -115,7 +117,9 @@ impl Structure {
     #[must_use]
     pub fn members(&self) -> Vec<&Member> {
         match self {
-            Self::Option(of) | Self::List(of) | Self::Log(of) | Self::Closed(of) => of.members(),
+            Self::Option(of) | Self::List(of) | Self::Set(of) | Self::Log(of) | Self::Closed(of) => {
+                of.members()
+            }
             Self::Map(key, value) | Self::Rows(key, value) => [key.members(), value.members()].concat(),
             Self::Tuple(elements) => elements.iter().flat_map(Self::members).collect(),
             Self::Struct(members) | Self::Enum(members) => {
@@ -163,6 +167,7 @@ impl Walk<'_> {
         let value_type = self.traced.readers.get(&id).map(|(_, value)| *value);
         let is_closed = match &mut structure {
             Structure::Any if value_type == Some(type_name::<IgnoredAny>()) => return Structure::Ignored,
+            Structure::List(of) if value_type.is_some_and(is_set) => return Structure::Set(of.clone()),
             Structure::Struct(fields) => {
                 for field in fields {
                     let mut required = stored.required.get(&id).into_iter().flatten();
@@ -229,6 +234,11 @@ impl Walk<'_> {
         let names = part.names.iter().map(|name| (*name).to_owned()).collect();
         Member { names, of: self.node(part.of), is_required: false }
     }
+}
+
+/// serde asks for a set as it does for a list, so only the name shows one, such as `HashSet`, `BTreeSet` or `IndexSet`.
+fn is_set(type_name: &str) -> bool {
+    type_name.split('<').next().is_some_and(|path| path.ends_with("Set"))
 }
 
 /// Types that hold each other would have an exponential description.

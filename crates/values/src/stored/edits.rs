@@ -1,5 +1,6 @@
 //! Compares the type that has stored a value with the type that is to read it. It sees only what their [`Structure`]s show.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use super::Tree;
@@ -169,7 +170,7 @@ impl Walk {
     }
 
     fn compare(&mut self, stored: &Structure, reader: &Structure, reading: Reading) {
-        use Structure::{Any, Enum, Ignored, List, Log, Map, Rows, Struct, Tuple, Unit};
+        use Structure::{Any, Enum, Ignored, List, Log, Map, Rows, Set, Struct, Tuple, Unit};
         let is_closed = matches!(reader, Structure::Closed(_));
         match (stored.opened(), reader.opened()) {
             (Any | Ignored, _) | (_, Any | Ignored) | (Unit, Structure::Option(_)) => {}
@@ -182,7 +183,10 @@ impl Walk {
                     }
                 }
             }
-            (Structure::Option(old), Structure::Option(new)) | (List(old), List(new)) => {
+            // A set does not become a list either: a rollback would drop the duplicates of that list.
+            (Structure::Option(old), Structure::Option(new))
+            | (List(old), List(new))
+            | (Set(old), Set(new)) => {
                 self.compare(old, new, reading);
             }
             (Log(old), Log(new)) => self.compare_within(Within::Row, old, new),
@@ -302,6 +306,7 @@ impl fmt::Display for Shown<'_> {
             Structure::Bytes => "bytes",
             Structure::Option(_) => "an optional value",
             Structure::List(_) => "a list",
+            Structure::Set(_) => "a set",
             Structure::Map(..) => "a dictionary",
             Structure::Struct(_) => "a struct",
             Structure::Enum(_) => "an enum",
@@ -316,7 +321,9 @@ pub fn visit<'a>(of: &'a Structure, value: &Tree, look: &mut dyn FnMut(&'a Struc
     look(of.opened(), value);
     match (of.opened(), value) {
         (Structure::Option(of), _) => visit(of, value, look),
-        (Structure::List(of), Tree::List(items)) => items.iter().for_each(|item| visit(of, item, look)),
+        (Structure::List(of) | Structure::Set(of), Tree::List(items)) => {
+            items.iter().for_each(|item| visit(of, item, look));
+        }
         (Structure::Tuple(elements), Tree::List(items)) => {
             elements.iter().zip(items).for_each(|(of, item)| visit(of, item, look));
         }
@@ -348,7 +355,7 @@ pub fn unknown_fields(of: &Structure, value: &Tree) -> Vec<(String, bool)> {
 
 /// Adds the fields that only `earlier` has. A value that `of` has rewritten still has them.
 pub fn add_leftovers(of: &mut Structure, earlier: &Structure) {
-    use Structure::{Closed, Enum, List, Log, Map, Rows, Struct, Tuple};
+    use Structure::{Closed, Enum, List, Log, Map, Rows, Set, Struct, Tuple};
     match (of, earlier.opened()) {
         (Struct(members), Struct(old)) | (Enum(members), Enum(old)) => {
             let is_struct = matches!(earlier.opened(), Struct(_));
@@ -361,7 +368,7 @@ pub fn add_leftovers(of: &mut Structure, earlier: &Structure) {
             }
         }
         (Structure::Option(of), Structure::Option(old))
-        | (List(of), List(old))
+        | (List(of) | Set(of), List(old) | Set(old))
         | (Log(of), Log(old))
         | (Map(_, of), Map(_, old))
         | (Rows(_, of), Rows(_, old)) => add_leftovers(of, old),
@@ -399,6 +406,38 @@ pub fn unwritten_fields(stored: &Tree, written: &Tree) -> Vec<(String, bool)> {
         }
         _ => Vec::new(),
     }
+}
+
+/// The path of a list that a type has written again with fewer elements, as a set does with duplicates.
+///
+/// The elements of a set have no order, so all lists with one path are counted together.
+#[must_use]
+pub fn shortened_list(stored: &Tree, written: &Tree) -> Option<String> {
+    // `None` is the step to the elements of a list.
+    type Path = Vec<Option<String>>;
+    fn count(value: &Tree, path: &mut Path, lengths: &mut BTreeMap<Path, usize>) {
+        let children: Vec<_> = match value {
+            Tree::List(items) => {
+                *lengths.entry(path.clone()).or_default() += items.len();
+                items.iter().map(|item| (None, item)).collect()
+            }
+            Tree::Map(entries) => entries.iter().map(|(key, value)| (Some(key.name()), value)).collect(),
+            _ => return,
+        };
+        for (step, child) in children {
+            path.push(step);
+            count(child, path, lengths);
+            path.pop();
+        }
+    }
+    let [stored, written] = [stored, written].map(|value| {
+        let mut lengths = BTreeMap::new();
+        count(value, &mut Vec::new(), &mut lengths);
+        lengths
+    });
+    let (path, _) =
+        stored.into_iter().find(|(path, length)| written.get(path).is_some_and(|kept| kept < length))?;
+    Some(Vec::from_iter(path.into_iter().flatten()).join("."))
 }
 
 #[cfg(test)]
@@ -461,5 +500,14 @@ mod tests {
         assert_eq!(changes::<Aliased, Renamed>(Reading::Plain), [no_alias, narrowed]);
         assert_eq!(changes::<(u8, u8), (u8, u8, u8)>(Reading::Plain).len(), 1);
         assert_eq!(changes::<f32, f64>(Reading::Key).len(), 1);
+    }
+
+    #[test]
+    fn only_fewer_elements_shorten_a_list_and_not_another_order() {
+        let shortened = |stored: &str, written: &str| {
+            shortened_list(&serde_json::from_str(stored).unwrap(), &serde_json::from_str(written).unwrap())
+        };
+        assert_eq!(shortened(r#"{"a": [[1, 2], [3]], "gone": [1]}"#, r#"{"a": [[3], [2, 1]]}"#), None);
+        assert_eq!(shortened(r#"{"a": [{"b": [1, 1]}]}"#, r#"{"a": [{"b": [1]}]}"#).as_deref(), Some("a.b"));
     }
 }
