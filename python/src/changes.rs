@@ -130,8 +130,8 @@ fn batch_to_json<T>(batch: &ChangeBatch<T>, to_json: fn(&T) -> String) -> String
 
 fn row(change: &Row) -> String {
     match change {
-        RowChange::Set(key, value) => format!(r#"["set",{key},{value}]"#),
-        RowChange::Removed(key) => format!(r#"["removed",{key}]"#),
+        RowChange::Set(key, value) => format!(r#"["set",{key:#},{value:#}]"#),
+        RowChange::Removed(key) => format!(r#"["removed",{key:#}]"#),
         RowChange::DroppedBefore(number) => format!(r#"["dropped",{number}]"#),
     }
 }

@@ -1,5 +1,7 @@
 //! The native extension of the Python package `clusterluck`.
 //!
+//! A stored `Value` is written with `{:#}`, so that Python reads NaN and the infinities as floats.
+//!
 //! | file | contents |
 //! |---|---|
 //! | `host` | the runtime behind a client or a node, and how Python's threads wait in it |

@@ -67,15 +67,17 @@ impl Listing {
     pub(crate) async fn next(&mut self) -> Result<Option<String>, Error> {
         let (elements, cursor) = match self {
             Self::Rows(rows) => {
-                (rows.next().await?.map(|(key, value)| format!("{key},{value}")), rows.cursor())
+                (rows.next().await?.map(|(key, value)| format!("{key:#},{value:#}")), rows.cursor())
             }
             Self::Index(rows) => {
-                (rows.next().await?.map(|(value, key)| format!("{value},{}", json!(key))), rows.cursor())
+                (rows.next().await?.map(|(value, key)| format!("{value:#},{}", json!(key))), rows.cursor())
             }
             Self::IndexWithStates(rows) => {
                 let row = rows.next().await?;
                 (
-                    row.map(|(value, (key, state))| format!("{value},{},{}", json!(key), delivered(&state))),
+                    row.map(|(value, (key, state))| {
+                        format!("{value:#},{},{}", json!(key), delivered(&state))
+                    }),
                     rows.cursor(),
                 )
             }
@@ -84,7 +86,7 @@ impl Listing {
                 rows.cursor(),
             ),
             Self::RowsOfAllKeys(rows) => (
-                rows.next().await?.map(|(key, (entry, value))| format!("{},{entry},{value}", json!(key))),
+                rows.next().await?.map(|(key, (entry, value))| format!("{},{entry:#},{value:#}", json!(key))),
                 rows.cursor(),
             ),
         };

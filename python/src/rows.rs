@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
@@ -112,7 +113,7 @@ impl Collection {
     }
 
     async fn execute(&mut self, operation: Operation) -> Result<serde_json::Value, Failure> {
-        let text = |value: Option<Value>| json!(value.map(|value| value.to_string()));
+        let text = |value: Option<Value>| json!(value.map(|value| format!("{value:#}")));
         Ok(match (self, operation) {
             (Self::Log(log), Operation::Len) => json!(log.len()),
             (Self::Log(log), Operation::Clear) => json!(log.clear()),
@@ -169,9 +170,9 @@ impl Page {
     }
 
     /// Its keys and values, each as JSON text.
-    async fn read<K: DeserializeOwned + ToString>(&self, rows: Rows<'_, K, Value>) -> serde_json::Value {
+    async fn read<K: DeserializeOwned + Display>(&self, rows: Rows<'_, K, Value>) -> serde_json::Value {
         let rows = if self.bounds.is_reversed { rows.rev() } else { rows }.take(self.limit).await;
-        rows.into_iter().map(|(key, value)| json!([key.to_string(), value.to_string()])).collect()
+        rows.into_iter().map(|(key, value)| json!([format!("{key:#}"), format!("{value:#}")])).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 //! In CBOR it is a map of the object's fields, as a state in Rust is, so that collections are found by their fields' names. In postcard
 //! it is the version and the JSON text, as release 0.1.2 reads and writes it.
 
+use std::fmt::Write as _;
 use std::marker::PhantomData;
 use std::{fmt, io};
 
@@ -22,10 +23,10 @@ use crate::rows::{Collection, Failure, Shape, Slots};
 #[derive(Default)]
 pub(crate) struct Hosted(Option<State>);
 
-struct State<C = Collection> {
+struct State<C = Collection, F = Box<RawValue>> {
     /// Of its class.
     version: u32,
-    fields: Entries<Box<RawValue>>,
+    fields: Entries<F>,
     collections: Vec<(String, C)>,
 }
 
@@ -89,7 +90,7 @@ impl<'de> Deserialize<'de> for Hosted {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let state = if is_named_form() {
             Option::<Entries<Value>>::deserialize(deserializer)?
-                .map(|entries| State::from_named(entries, collection))
+                .map(|entries| State::from_named(entries, RawValue::from_string, collection))
         } else {
             Option::<(u32, String)>::deserialize(deserializer)?.map(|(version, text)| {
                 Ok(State { version, fields: serde_json::from_str(&text)?, collections: Vec::new() })
@@ -99,29 +100,35 @@ impl<'de> Deserialize<'de> for Hosted {
     }
 }
 
-impl<C> State<C> {
+impl<C, F: fmt::Display> State<C, F> {
     fn text(&self) -> String {
-        serde_json::to_string(&self.fields).expect("its fields are JSON")
+        let mut text = String::from("{");
+        for (at, (name, json)) in self.fields.0.iter().enumerate() {
+            let comma = if at > 0 { "," } else { "" };
+            write!(text, "{comma}{}:{json}", json!(name)).expect("a string takes any text");
+        }
+        text + "}"
     }
 
-    /// `collection` reads the header of a collection.
+    /// `field` takes the text of a field, and `collection` reads the header of a collection.
     fn from_named(
-        Entries(entries): Entries<impl ToString>,
+        Entries(entries): Entries<Value>,
+        field: fn(String) -> serde_json::Result<F>,
         collection: fn(Shape, &str) -> serde_json::Result<C>,
     ) -> serde_json::Result<Self> {
         let mut state = Self { version: 1, fields: Entries(Vec::new()), collections: Vec::new() };
         for (name, value) in entries {
-            let text = value.to_string();
+            let text = format!("{value:#}");
             if name == VERSION {
                 state.version = serde_json::from_str(&text)?;
             } else if let Some(name) = name.strip_prefix(AS_TEXT) {
-                state.fields.0.push((name.to_owned(), RawValue::from_string(serde_json::from_str(&text)?)?));
+                state.fields.0.push((name.to_owned(), field(serde_json::from_str(&text)?)?));
             } else if text.starts_with(LOG) {
                 state.collections.push((name, collection(Shape::Log, &text)?));
             } else if text.starts_with(MAP) {
                 state.collections.push((name, collection(Shape::Map, &text)?));
             } else {
-                state.fields.0.push((name, RawValue::from_string(text)?));
+                state.fields.0.push((name, field(text)?));
             }
         }
         Ok(state)
@@ -161,15 +168,14 @@ impl Serialize for State {
 ///
 /// A state of a server in Rust need not have fields.
 pub(crate) fn delivered(state: &Value) -> String {
-    let text = state.to_string();
-    let entries = serde_json::from_str::<Entries<&RawValue>>(&text);
-    match entries.and_then(|entries| State::from_named(entries, extent)) {
-        Ok(state) => {
+    // The fields stay texts, because one with a NaN is no `RawValue`.
+    match state.entries().and_then(|entries| State::from_named(Entries(entries), Ok, extent).ok()) {
+        Some(state) => {
             let (version, fields) = (state.version, state.text());
             serde_json::to_string(&(version, fields, Entries(state.collections)))
                 .expect("it has only text keys")
         }
-        Err(_) => json!([1, text, {}]).to_string(),
+        None => json!([1, format!("{state:#}"), {}]).to_string(),
     }
 }
 

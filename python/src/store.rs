@@ -439,13 +439,13 @@ impl Source {
             Self::List(listing) => listing.next().await?,
             Self::Log(log) => {
                 let (number, entry) = log.next().await?;
-                Some(format!("[{},{number},{entry}]", json!(log.cursor())))
+                Some(format!("[{},{number},{entry:#}]", json!(log.cursor())))
             }
             Self::Events { events, waits } => {
                 let event = if *waits { Some(events.next().await?) } else { events.next_stored().await? };
                 event.map(|event| {
                     format!(
-                        "[{},{},{},{}]",
+                        "[{},{},{},{:#}]",
                         json!(events.cursor()),
                         json!(event.id),
                         json!(event.key),

@@ -162,7 +162,7 @@ impl Attempt {
             .attempt
             .checkpoint::<Value>()
             .map_err(|failure| PyValueError::new_err(failure.to_string()))?;
-        Ok(value.map(|value| value.to_string()))
+        Ok(value.map(|value| format!("{value:#}")))
     }
 
     /// Why it must stop, if it must.
@@ -211,7 +211,7 @@ async fn run_in_python(
     attempt: worker::Attempt,
 ) -> Outcome {
     let (outcome, ended) = oneshot::channel();
-    let work = Work::new("task", 0, kind, Some(input.to_string()));
+    let work = Work::new("task", 0, kind, Some(format!("{input:#}")));
     // If that fails, `outcome` is dropped.
     drop(python.send(Begun { attempt, work, outcome }).await);
     ended.await.unwrap_or_else(|_| Err(Failure::new("its Python thread has ended without an outcome")))

@@ -251,7 +251,7 @@ impl Source {
 
 fn update((number, progress): (u64, Progress<Value>), cursor: Option<&str>) -> serde_json::Value {
     let (step, event, value) = match progress {
-        Progress::Value(step, value) => (step, "value", Some(value.to_string())),
+        Progress::Value(step, value) => (step, "value", Some(format!("{value:#}"))),
         Progress::Restarted(step) => (step, "restarted", None),
         Progress::Ended(step) => (step, "ended", None),
     };
@@ -269,7 +269,7 @@ async fn result(run: Run<Value, Value>, input: Option<Value>, timeout: Duration)
     let late =
         |_| calls::Failure::timeout(format!("no result after {timeout:?}; the run is not stopped"), executed);
     let ended: Result<Value, Error> = tokio::time::timeout(timeout, ended).await.map_err(late)?;
-    Ok(ended?.to_string())
+    Ok(format!("{:#}", ended?))
 }
 
 pub(crate) fn value(text: &str) -> PyResult<Value> {
@@ -315,7 +315,7 @@ fn summary(run: &Summary) -> serde_json::Value {
         "is_acceptable": run.is_acceptable,
         "queue": run.queue,
         "stopping": run.stopping,
-        "view": run.view.as_ref().map(ToString::to_string),
+        "view": run.view.as_ref().map(|view| format!("{view:#}")),
         "schedule": run.timetable.as_ref().map(schedule),
     })
 }
@@ -371,7 +371,7 @@ fn entry(entry: &Entry) -> serde_json::Value {
 
 /// The value is JSON in a string, because `serde_json::Value` would round an integer of 128 bits.
 fn outcome(outcome: &Result<Payload, Failure>) -> (Option<String>, Option<&str>) {
-    (outcome.as_ref().ok().map(Payload::to_string), outcome.as_ref().err().map(Failure::message))
+    (outcome.as_ref().ok().map(|value| format!("{value:#}")), outcome.as_ref().err().map(Failure::message))
 }
 
 /// As `time.time()` returns it.

@@ -1,6 +1,7 @@
 """Feeds of changes: their consumers and their outside readers."""
 
 import asyncio
+import math
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
@@ -241,6 +242,16 @@ def test_a_reader_gets_the_states_and_rows_of_a_kind_in_rust(client: Client) -> 
     assert mirrored(counters.changes(Counter, wait=False)) == {"ada": Counter(2**64 - 1)}
     assert len(mirrored(counters.changes(wait=False))["ada"]["history"]) == 1
     assert values(counters.row_changes("history", wait=False), "ada") == [RowSet(0, {"n": 2**64 - 1, "share": 1.0})]
+
+
+@pytest.mark.skipif(not RUST.exists(), reason="the Rust side is built by `cargo test --workspace`")
+def test_a_nan_or_an_infinity_that_rust_has_stored_is_read_as_that_float(client: Client) -> None:
+    gauges = client.durable("gauges")
+    gauges["tank"].call("fail")
+    state = mirrored(gauges.changes(wait=False))["tank"]
+    assert math.isnan(state["last"])
+    assert len(state["readings"]) == 1
+    assert list(gauges.rows("tank", "readings", float)) == [(0, -math.inf)]
 
 
 def test_a_wrong_declaration_is_rejected(office: Node) -> None:

@@ -7,7 +7,7 @@
 //! - `traced <cookie> <address> <node>`: calls `relay` there, which is written in Python and asks `ash` for the trace of its call.
 //!   It must be the trace of the first call.
 //! - `foreign <cookie> <address> <node> <calls>`: the same, where `echo` is written in Python.
-//! - `store <cookie> <folder>`: as `node`, with the durable kind `counters` and its feeds, the workflows `orders` and
+//! - `store <cookie> <folder>`: as `node`, with the durable kinds `counters` and `gauges` and their feeds, the workflows `orders` and
 //!   `prints`, the queue `printer` and the register `flags/rust`.
 //! - `tasks <cookie> <folder>`: as `node`, with the workflows `chores` and `bills`, whose tasks need a worker.
 //! - `member <cookie> <address>`: a member without replicas. It calls the durable `counters` there, which are written in Python,
@@ -109,6 +109,21 @@ impl Counter {
 
     async fn total(&mut self) -> u64 {
         self.total
+    }
+}
+
+/// It stores the floats that JSON lacks.
+#[derive(Default, Serialize, Deserialize, Wire)]
+struct Gauge {
+    last: Option<f64>,
+    readings: Log<f64>,
+}
+
+#[clusterluck::server]
+impl Gauge {
+    async fn fail(&mut self) {
+        self.last = Some(f64::NAN);
+        self.readings.push(f64::NEG_INFINITY);
     }
 }
 
@@ -228,7 +243,9 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
             let store = node.open_store(None, |store| store.shards(2)).await?;
             store.declare_changes("counters", Feed::new())?;
             store.declare_row_changes(("counters", "history"), Feed::new())?;
+            store.declare_changes("gauges", Feed::new())?;
             let service = node.durable_service();
+            Server::<Gauge>::named("gauges").declare(service, clusterluck::durable::Kind::default())?;
             Server::<Counter>::named("counters").declare(service, clusterluck::durable::Kind::default())?;
             let orders = Kind::new(order)
                 .accepting(Signal::<Option<String>>::named("shipped"))

@@ -98,7 +98,7 @@ impl Foreign {
     ) -> Result<Vec<Result<String, Rejection>>, Error> {
         let given = |(version, state): &(Option<u32>, Tree)| Given {
             version: *version,
-            state: state.to_string(),
+            state: format!("{state:#}"),
             elements: Vec::new(),
         };
         let given = Vec::from_iter(states.iter().flatten().map(given));
@@ -142,7 +142,7 @@ impl Foreign {
         field: &str,
         rows: &[Bytes],
     ) -> Result<Vec<Result<(), String>>, Error> {
-        let keys = rows.iter().map(|row| ordered::decode::<Value>(row).map(|(key, _)| key.to_string()));
+        let keys = rows.iter().map(|row| ordered::decode::<Value>(row).map(|(key, _)| format!("{key:#}")));
         let keys = keys.collect::<Result<_, _>>().map_err(Error::invalid)?;
         let reply = self.ask_each::<String>(&Request::ReadKeys { field, keys }, rows.len()).await?;
         Ok(reply.into_iter().map(|read| read.map(drop).map_err(|rejection| rejection.reason)).collect())
@@ -193,7 +193,7 @@ pub(crate) fn version_of(state: &Tagged) -> u32 {
 }
 
 fn in_json(rows: &[Bytes]) -> Result<Vec<String>, Error> {
-    let texts = rows.iter().map(|row| stored::decode::<Tree>(row).map(|tree| tree.to_string()));
+    let texts = rows.iter().map(|row| stored::decode::<Tree>(row).map(|tree| format!("{tree:#}")));
     texts.collect::<Result<_, _>>().map_err(Error::invalid)
 }
 
@@ -220,14 +220,14 @@ fn raw(json: String) -> Tree {
 fn given(row: &ImportRow) -> Result<Given, String> {
     let state: Tree = stored::decode(&row.value)?;
     let fields = Header::all_in(&state);
-    let json = |cbor| stored::decode::<Tree>(cbor).map(|tree| tree.to_string());
+    let json = |cbor| stored::decode::<Tree>(cbor).map(|tree| format!("{tree:#}"));
     let mut elements = Vec::new();
     for (id, key, value) in &row.elements {
         let field = fields.iter().find(|(_, header)| header.id() == u64::from(*id));
         let (field, _) = field.ok_or("an element belongs to no collection")?;
         elements.push((field.clone(), json(key)?, json(value)?));
     }
-    Ok(Given { version: row.version, state: state.to_string(), elements })
+    Ok(Given { version: row.version, state: format!("{state:#}"), elements })
 }
 
 fn replaced(row: &ImportRow, (state, elements): Read) -> Result<ImportRow, String> {

@@ -88,7 +88,7 @@ impl Codec<Json> {
         };
         let read = move |written: &[u8]| {
             let value = typed.read(written)?;
-            serde_json::to_string(&value).map(Json).map_err(|error| error.to_string())
+            values::json::to_string(&value).map(Json).map_err(|error| error.to_string())
         };
         Self { write: Box::new(write), read: Box::new(read) }
     }

@@ -61,7 +61,7 @@ pub(crate) fn spelt(tree: &Tree) -> Option<String> {
     match tree {
         Tree::Bytes(bytes) => Some(hex(bytes)),
         Tree::Map(_) => times::exported(tree),
-        _ => infinite(tree),
+        _ => tree.non_finite().map(str::to_owned),
     }
 }
 
@@ -113,8 +113,8 @@ fn spell_out(tree: &mut Tree) {
             *tree = Tree::Map(vec![(Tree::Text(SOME.to_owned()), std::mem::replace(inner, Tree::Null))]);
         }
         _ => {
-            if let Some(name) = infinite(tree) {
-                *tree = Tree::Text(name);
+            if let Some(name) = tree.non_finite() {
+                *tree = Tree::Text(name.to_owned());
             }
         }
     }
@@ -134,15 +134,6 @@ pub(super) fn restore_some(tree: &mut Tree) {
         }
         _ => {}
     }
-}
-
-fn infinite(tree: &Tree) -> Option<String> {
-    let float = match tree {
-        Tree::F32(bits) => f32::from_bits(*bits).into(),
-        Tree::F64(bits) => f64::from_bits(*bits),
-        _ => return None,
-    };
-    (!float.is_finite()).then(|| float.to_string().replace("inf", "Infinity"))
 }
 
 /// As PostgreSQL writes a `bytea`.

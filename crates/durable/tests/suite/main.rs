@@ -19,6 +19,7 @@ mod erased;
 mod evolution;
 mod exports;
 mod failing;
+mod floats;
 mod frozen;
 mod imports;
 mod indexes;

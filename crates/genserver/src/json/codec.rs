@@ -94,7 +94,7 @@ pub(crate) fn written<R: Serialize>(reply: &R) -> Result<String, JsonFailure> {
 
 /// A state for a person to read, who should see it even if it has a NaN.
 pub(super) fn shown<S: Serialize>(state: &S) -> Result<String, JsonFailure> {
-    or_unwritable(serde_json::to_string(state))
+    or_unwritable(values::json::shown(state))
 }
 
 fn or_unwritable(written: serde_json::Result<String>) -> Result<String, JsonFailure> {

@@ -241,7 +241,7 @@ impl System {
         taken.into_iter().map(described).collect()
     }
 
-    /// Encodes a value as JSON for display, where NaN and infinity are `null`. Requires the feature `json`.
+    /// Encodes a value as JSON for display, where NaN and the infinities are strings. Requires the feature `json`.
     ///
     /// # Errors
     ///

@@ -412,6 +412,16 @@ async fn a_table_is_opened_as_what_it_is() {
 }
 
 #[tokio::test]
+async fn a_nan_is_not_read_as_null_in_json() {
+    let folder = tempfile::tempdir().unwrap();
+    let tables = table::Tables::new(genserver::System::local(), Some(folder.path().to_owned()));
+    tables.table::<f64>("means").open().await.unwrap().set("ada", f64::NAN).await.unwrap();
+    let error = tables.in_json("means").unwrap().get("ada").await.unwrap_err();
+    assert!(error.to_string().contains("NaN or infinite"), "{error}");
+    tables.shutdown().await;
+}
+
+#[tokio::test]
 async fn a_file_that_is_no_table_of_this_release_is_refused() {
     const HEAD: redb::TableDefinition<'_, &str, u64> = redb::TableDefinition::new("head");
     let folder = tempfile::tempdir().unwrap();

@@ -11,12 +11,14 @@ mod quoted;
 mod reading;
 mod tape;
 mod tokens;
+mod tree;
 mod unknown_field;
 
 pub use self::canonical::canonical;
-pub use self::finite::{check_finite, to_string};
+pub use self::finite::{check_finite, shown, to_string};
 pub use self::quoted::quoted_integers;
 pub use self::reading::Reading;
 pub use self::tape::{Part, Tape};
 pub use self::tokens::{Token, TokenKind, tokens};
+pub use self::tree::Tree;
 pub use self::unknown_field::unknown_field;

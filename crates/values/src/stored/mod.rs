@@ -18,8 +18,9 @@ use serde::de::DeserializeOwned;
 
 pub use self::identity::Place;
 pub use self::outlined::{is_within_outline, untyped_fields};
-pub use self::value::{Tree, Value, ValueError};
+pub use self::value::{Value, ValueError};
 use crate::cbor::{self, Form, Ignored};
+pub use crate::json::Tree;
 
 /// [`cbor::encode`], unchecked.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {

@@ -1,23 +1,23 @@
 //! Stored values without their types.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::str::FromStr;
 
-use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::assumptions::RAW_JSON;
 use crate::cbor::{self, Form};
-use crate::json::{self, TokenKind, exact};
+use crate::json::{self, TokenKind, Tree, exact};
 use crate::keys::tool_keys;
 
 /// Any stored value, for tools that do not have its type. It is displayed as JSON, and parsed from JSON.
 ///
 /// Parsing rejects a number that it would round, and a field that is given twice. Integers keep all their digits.
 /// Bytes are displayed as a list of numbers, and a key that is not a string as its own JSON text.
+///
+/// The floats that JSON lacks are the strings `"NaN"`, `"Infinity"` and `"-Infinity"`. With `{:#}` they have no quotes, as Python reads them.
 ///
 /// ```
 /// let value: values::stored::Value = r#"{"cents": 18446744073709551615, "tags": ["new"]}"#.parse()?;
@@ -37,33 +37,6 @@ pub struct Value {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ValueError(String);
-
-/// The data model of CBOR. Floats are kept as their bits, so that trees can be hashed.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Tree {
-    /// `None` or `()`.
-    Null,
-    /// A `Some` of a null or of another such `Some`. Any other `Some` is just its contents.
-    Some(Box<Tree>),
-    /// A boolean.
-    Bool(bool),
-    /// An integer from zero up.
-    Unsigned(u128),
-    /// An integer below zero.
-    Negative(i128),
-    /// The bits of an `f32`.
-    F32(u32),
-    /// The bits of an `f64`.
-    F64(u64),
-    /// Bytes that were written as such, and not as a list.
-    Bytes(Vec<u8>),
-    /// A text, or a variant without contents.
-    Text(String),
-    /// A list, a set or a tuple.
-    List(Vec<Tree>),
-    /// A map, a struct, or a variant with contents.
-    Map(Vec<(Tree, Tree)>),
-}
 
 impl Value {
     /// Like `parse`, and integers may have 128 bits.
@@ -100,7 +73,25 @@ impl Value {
     /// One text for all spellings of its JSON. `None` if JSON would show another value alike, as it does `Some(None)` and `None`.
     #[must_use]
     pub fn canonical_json(&self) -> Option<String> {
-        json::canonical(&self.to_string()).filter(|_| !self.tree.has_false_null())
+        json::canonical(&self.to_string()).filter(|_| !self.tree.has_ambiguous_json())
+    }
+
+    /// The fields of a struct, or the entries of a map. `None` for any other value.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn entries(&self) -> Option<Vec<(String, Self)>> {
+        let Tree::Map(entries) = &self.tree else { return None };
+        let part = |tree: &Tree| Self { tree: tree.clone(), form: self.form, marked: self.marked.clone() };
+        let entries = entries.iter().map(|(key, value)| (key.name(), part(value)));
+        self.tree.raw_json().is_none().then(|| entries.collect())
+    }
+
+    /// Its JSON as serde_json writes it, where NaN and the infinities are `null`. Stored hashes depend on that text.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_lossy_json(mut self) -> String {
+        self.tree.erase_non_finite();
+        self.to_string()
     }
 
     /// A stored key as its type would write it in JSON, which [`parse_key`](Self::parse_key) reads.
@@ -155,16 +146,25 @@ impl Tree {
         }
     }
 
-    fn has_false_null(&self) -> bool {
+    fn has_ambiguous_json(&self) -> bool {
         match self {
             Self::Some(_) => true,
-            Self::F32(bits) => !f32::from_bits(*bits).is_finite(),
-            Self::F64(bits) => !f64::from_bits(*bits).is_finite(),
-            Self::List(items) => items.iter().any(Self::has_false_null),
+            Self::List(items) => items.iter().any(Self::has_ambiguous_json),
             Self::Map(entries) => {
-                entries.iter().any(|(key, value)| key.has_false_null() || value.has_false_null())
+                entries.iter().any(|(key, value)| key.has_ambiguous_json() || value.has_ambiguous_json())
             }
-            _ => false,
+            scalar => scalar.non_finite().is_some(),
+        }
+    }
+
+    fn erase_non_finite(&mut self) {
+        match self {
+            Self::List(items) => items.iter_mut().for_each(Self::erase_non_finite),
+            Self::Map(entries) => {
+                entries.iter_mut().flat_map(|(key, value)| [key, value]).for_each(Self::erase_non_finite);
+            }
+            scalar if scalar.non_finite().is_some() => *scalar = Self::Null,
+            _ => {}
         }
     }
 
@@ -188,13 +188,6 @@ impl Tree {
         *self = Self::Map(entries);
     }
 
-    /// The text of a `RawValue`, which serde_json writes as a struct.
-    pub fn raw_json(&self) -> Option<&RawValue> {
-        let Self::Map(entries) = self else { return None };
-        let [(Self::Text(name), Self::Text(json))] = &entries[..] else { return None };
-        (name == RAW_JSON).then(|| serde_json::from_str(json).ok())?
-    }
-
     /// In CBOR, without the mark of a form.
     pub fn encode(&self) -> bytes::Bytes {
         super::encode(self).expect("a tree is only as deep as its decoder allows")
@@ -206,14 +199,6 @@ impl Tree {
             Self::List(items) => items.iter().enumerate().map(|(at, item)| (at.to_string(), item)).collect(),
             Self::Map(entries) => entries.iter().map(|(key, value)| (key.name(), value)).collect(),
             _ => Vec::new(),
-        }
-    }
-
-    /// Its text as the key of a map.
-    pub fn name(&self) -> String {
-        match self {
-            Self::Text(text) => text.clone(),
-            other => other.to_string(),
         }
     }
 }
@@ -298,132 +283,6 @@ impl<'de> Deserialize<'de> for Value {
     }
 }
 
-impl fmt::Display for Tree {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(json) = self.raw_json() {
-            return formatter.write_str(json.get());
-        }
-        match self {
-            Self::List(items) => {
-                formatter.write_char('[')?;
-                for (at, item) in items.iter().enumerate() {
-                    if at > 0 {
-                        formatter.write_char(',')?;
-                    }
-                    fmt::Display::fmt(item, formatter)?;
-                }
-                formatter.write_char(']')
-            }
-            Self::Map(entries) => {
-                formatter.write_char('{')?;
-                for (at, (key, value)) in entries.iter().enumerate() {
-                    if at > 0 {
-                        formatter.write_char(',')?;
-                    }
-                    match key {
-                        Self::Text(name) => write_quoted(name, formatter)?,
-                        other => write_quoted(&other.name(), formatter)?,
-                    }
-                    formatter.write_char(':')?;
-                    fmt::Display::fmt(value, formatter)?;
-                }
-                formatter.write_char('}')
-            }
-            Self::Text(text) => write_quoted(text, formatter),
-            scalar => formatter.write_str(&serde_json::to_string(scalar).map_err(|_| fmt::Error)?),
-        }
-    }
-}
-
-/// As serde_json writes it. Only a text with escapes is copied.
-fn write_quoted(text: &str, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-    if text.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\')) {
-        return formatter.write_str(&serde_json::to_string(text).map_err(|_| fmt::Error)?);
-    }
-    ["\"", text, "\""].into_iter().try_for_each(|part| formatter.write_str(part))
-}
-
-impl Serialize for Tree {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Self::Null => serializer.serialize_none(),
-            Self::Some(contents) => serializer.serialize_some(contents),
-            Self::Bool(value) => serializer.serialize_bool(*value),
-            Self::Unsigned(number) => match u64::try_from(*number) {
-                Ok(number) => serializer.serialize_u64(number),
-                Err(_) => serializer.serialize_u128(*number),
-            },
-            Self::Negative(number) => match i64::try_from(*number) {
-                Ok(number) => serializer.serialize_i64(number),
-                Err(_) => serializer.serialize_i128(*number),
-            },
-            Self::F32(bits) => serializer.serialize_f32(f32::from_bits(*bits)),
-            Self::F64(bits) => serializer.serialize_f64(f64::from_bits(*bits)),
-            Self::Bytes(bytes) => serializer.serialize_bytes(bytes),
-            Self::Text(text) => serializer.serialize_str(text),
-            Self::List(items) => serializer.collect_seq(items),
-            Self::Map(entries) => serializer.collect_map(entries.iter().map(|(key, value)| (key, value))),
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for Tree {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(AnyTree)
-    }
-}
-
-struct AnyTree;
-
-macro_rules! visits {
-    ($($method:ident($($value:ident: $type:ty)?) => $tree:expr;)*) => {
-        $(fn $method<E: de::Error>(self $(, $value: $type)?) -> Result<Tree, E> {
-            Ok($tree)
-        })*
-    };
-}
-
-impl<'de> Visitor<'de> for AnyTree {
-    type Value = Tree;
-
-    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("any value")
-    }
-
-    visits! {
-        visit_none() => Tree::Null;
-        visit_unit() => Tree::Null;
-        visit_bool(value: bool) => Tree::Bool(value);
-        visit_u64(number: u64) => Tree::Unsigned(number.into());
-        visit_u128(number: u128) => Tree::Unsigned(number);
-        visit_i64(number: i64) => signed(number.into());
-        visit_i128(number: i128) => signed(number);
-        visit_f32(number: f32) => Tree::F32(number.to_bits());
-        visit_f64(number: f64) => Tree::F64(number.to_bits());
-        visit_bytes(bytes: &[u8]) => Tree::Bytes(bytes.to_vec());
-        visit_str(text: &str) => Tree::Text(text.to_owned());
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, contents: D) -> Result<Tree, D::Error> {
-        Ok(match Tree::deserialize(contents)? {
-            null @ (Tree::Null | Tree::Some(_)) => Tree::Some(Box::new(null)),
-            other => other,
-        })
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Tree, A::Error> {
-        std::iter::from_fn(|| items.next_element().transpose()).collect::<Result<_, _>>().map(Tree::List)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Tree, A::Error> {
-        std::iter::from_fn(|| entries.next_entry().transpose()).collect::<Result<_, _>>().map(Tree::Map)
-    }
-}
-
-fn signed(number: i128) -> Tree {
-    u128::try_from(number).map_or(Tree::Negative(number), Tree::Unsigned)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -462,6 +321,13 @@ mod tests {
         }
         assert_eq!(text(&[None::<()>]).as_deref(), Some("[null]"));
         assert_eq!((text(&[Some(None::<()>)]), text(&[f64::INFINITY])), (None, None));
+    }
+
+    #[test]
+    fn the_lossy_json_is_that_of_serde_json() {
+        let floats = (f32::NAN, BTreeMap::from([("a", [f64::NEG_INFINITY, 0.5])]));
+        let value: Value = decode(&encode(&floats).unwrap()).unwrap();
+        assert_eq!(value.into_lossy_json(), serde_json::to_string(&floats).unwrap());
     }
 
     #[test]

@@ -103,12 +103,17 @@ impl Payload {
         Form::of(&self.0)
     }
 
+    /// Its JSON with `null` for NaN and the infinities. Journals below version 6 of the store hash that text.
+    pub(crate) fn lossy_json(&self) -> String {
+        self.decode::<Value>().map_or_else(|_| self.to_string(), Value::into_lossy_json)
+    }
+
     /// The path of a field that a `T` would ignore.
     pub(crate) fn field_unknown_to<T: Serialize + DeserializeOwned>(
         &self,
         system: &System,
     ) -> Option<String> {
-        values::json::unknown_field(&self.to_string(), &|json| Self::rewritten::<T>(json, system))
+        values::json::unknown_field(&self.lossy_json(), &|json| Self::rewritten::<T>(json, system))
     }
 
     /// Fails unless it is a `T` with all its digits.
@@ -117,14 +122,14 @@ impl Payload {
         if self.is_written_by(&|form| Self::unlimited(&value, form))? {
             return Ok(());
         }
-        check_digits(&self.to_string(), &|json| Self::rewritten::<T>(json, system))
+        check_digits(&self.lossy_json(), &|json| Self::rewritten::<T>(json, system))
     }
 
     /// Reads it as a `T` that has all its digits and fields.
     pub(crate) fn decode_whole<T: Serialize + DeserializeOwned>(&self, system: &System) -> Result<T, Error> {
         let value = self.decode_in(system)?;
         if !self.is_written_by(&|form| Self::unlimited(&value, form))? {
-            check_digits_and_fields(&self.to_string(), &|json| Self::rewritten::<T>(json, system))?;
+            check_digits_and_fields(&self.lossy_json(), &|json| Self::rewritten::<T>(json, system))?;
         }
         Ok(value)
     }
@@ -158,7 +163,7 @@ impl Payload {
 
     fn rewritten<T: Serialize + DeserializeOwned>(json: &str, system: &System) -> Option<String> {
         let value: T = Self::of(&Value::parse_exact(json).ok()?).ok()?.decode_in(system).ok()?;
-        Some(Self::unlimited(&value, Form::Readable).ok()?.to_string())
+        Some(Self::unlimited(&value, Form::Readable).ok()?.lossy_json())
     }
 
     pub(crate) fn unit() -> Self {

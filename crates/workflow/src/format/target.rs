@@ -143,7 +143,7 @@ impl Target {
             let (exact, text) = (tree::hash(&tree, 0), beginning(&tree));
             (tree, exact, text)
         } else {
-            let text = input.to_string();
+            let text = input.lossy_json();
             let json = sorted_json(&text).unwrap_or_else(|| Json::String(text.clone()));
             (tree::printed(&json), xxh3_64(json.to_string().as_bytes()), text)
         };
@@ -313,7 +313,7 @@ fn digest(policy: Policy, value: &Payload) -> u64 {
     if policy.hashes_trees {
         return value.digest();
     }
-    let text = value.to_string();
+    let text = value.lossy_json();
     xxh3_64(sorted_json(&text).map_or(text, |json| json.to_string()).as_bytes())
 }
 
