@@ -115,7 +115,7 @@ async fn a_backup_exports_what_the_store_had_and_a_damaged_one_leaves_the_old_fi
 async fn an_archive_exports_the_states_of_a_time() {
     let place = Place::new();
     let [data, archive] = ["data", "archive"].map(|name| place.path().join(name).display().to_string());
-    std::fs::create_dir(&archive).unwrap();
+    fs::create_dir(&archive).unwrap();
     let node = place
         .node("ash", &["--durable", "ash", "--data-dir", &data, "--demo-accounts", "--archive", &archive])
         .await;
