@@ -16,8 +16,8 @@ pub(crate) trait State: Any {
 
     fn skipped_data(&self) -> SkippedData;
 
-    /// Whether it is known to have no lock, cell or atomic. It needs its encoding.
-    fn is_immutable(&self, cbor: &[u8]) -> bool;
+    /// Whether it is known to have no lock, cell or atomic that it stores.
+    fn is_immutable(&self) -> bool;
 
     fn to_cbor(&self, form: Form) -> Result<Vec<u8>, Error>;
 
@@ -57,8 +57,8 @@ impl<S: Wire> State for S {
         S::SKIPPED_DATA
     }
 
-    fn is_immutable(&self, cbor: &[u8]) -> bool {
-        values::signature::is_immutable::<S>(cbor)
+    fn is_immutable(&self) -> bool {
+        values::signature::is_immutable(self)
     }
 
     fn to_cbor(&self, form: Form) -> Result<Vec<u8>, Error> {

@@ -1,38 +1,66 @@
 //! Whether a shared reference can change what a value stores. Rust has no trait for that, so the type is [probed](super::probe).
 //!
 //! A hand-written `Deserialize` may put what it reads behind a lock. So only known types count, and those that serde derives of them.
+//! A hand-written `Serialize` may store a lock that is never read back, so the value is then [walked](writing).
+
+mod writing;
 
 use std::any::{TypeId, type_name};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use memchr::memmem;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::layout::Kind;
 use super::probe::{Asked, Findings, Name, Probe, Step};
 use super::trace::{deserialize, probe_with, then};
 use crate::assumptions::{contents_of_option, is_immutable_path, is_own_derived_visitor, without_pointers};
-use crate::cbor::{self, Form};
+use crate::cbor::Form;
 use crate::memo::{self, Memo};
 
-/// Whether the `T` with this encoding is known to have no `Mutex`, `Cell` or atomic, at any depth. A doubt gives `false`.
+/// Whether a value is known to store no `Mutex`, `Cell` or atomic, at any depth. A doubt gives `false`.
 #[must_use]
-pub fn is_immutable<T: DeserializeOwned + 'static>(cbor: &[u8]) -> bool {
-    lacks_doubts(TypeId::of::<T>(), type_name::<T>(), deserialize::<T>, cbor)
+pub fn is_immutable<T: Serialize + DeserializeOwned + 'static>(value: &T) -> bool {
+    Known::of(TypeId::of::<T>(), type_name::<T>(), deserialize::<T>)
+        .is_some_and(|known| writing::is_as_derived(value, &known))
 }
 
-fn lacks_doubts(type_id: TypeId, name: Name, deserialize: fn(Probe<'_>), cbor: &[u8]) -> bool {
-    // The encoded names of the variants that a value must lack. `None` if no value of the type is known to be immutable.
-    thread_local!(static DOUBTS: Memo<Option<Rc<[Vec<u8>]>>> = const { Memo::new() });
+/// The parts of a type that are immutable.
+#[derive(Default)]
+struct Known {
+    roles: BTreeMap<Name, Role>,
+    /// A shared reference cannot change a variant. So an enum is immutable while it has none of these.
+    doubted_variants: BTreeSet<Name>,
+}
 
-    let variants = memo::get_or_insert(&DOUBTS, (type_id, 0), || {
-        let mut search = Search::new(deserialize);
-        search.is_immutable(name, &[]).then_some(())?;
-        search.doubted_variants.iter().map(|name| cbor::encode(name).ok()).collect()
-    });
-    // A text that equals such a name only costs time.
-    variants.is_some_and(|variants| variants.iter().all(|name| memmem::find(cbor, name).is_none()))
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// No code of the user's writes it.
+    Leaf,
+    /// One of the standard library.
+    Container,
+    /// A struct or an enum with a derived `Deserialize`.
+    Derived,
+}
+
+impl Known {
+    /// `None` if no value of the type is known to be immutable.
+    fn of(type_id: TypeId, name: Name, deserialize: fn(Probe<'_>)) -> Option<Rc<Self>> {
+        thread_local!(static KNOWN: Memo<Option<Rc<Known>>> = const { Memo::new() });
+
+        memo::get_or_insert(&KNOWN, (type_id, 0), || {
+            let mut search = Search::new(deserialize);
+            search.is_immutable(name, &[]).then_some(())?;
+            search.known.roles.retain(|name, _| search.assumed.contains(name));
+            Some(Rc::new(search.known))
+        })
+    }
+
+    fn role(&self, declared: Name) -> Option<Role> {
+        let name = without_pointers(declared);
+        if paths(name).all(is_immutable_path) { Some(Role::Leaf) } else { self.roles.get(name).copied() }
+    }
 }
 
 struct Search {
@@ -40,18 +68,12 @@ struct Search {
     /// The types that are immutable, if those are that are still being searched. That assumption ends a recursion.
     assumed: Vec<Name>,
     doubted_types: BTreeSet<Name>,
-    /// A shared reference cannot change a variant. So an enum is immutable while it has none of these.
-    doubted_variants: BTreeSet<Name>,
+    known: Known,
 }
 
 impl Search {
     fn new(deserialize: fn(Probe<'_>)) -> Self {
-        Self {
-            deserialize,
-            assumed: Vec::new(),
-            doubted_types: BTreeSet::new(),
-            doubted_variants: BTreeSet::new(),
-        }
+        Self { deserialize, assumed: Vec::new(), doubted_types: BTreeSet::new(), known: Known::default() }
     }
 
     fn probe(&self, path: &[Step]) -> Findings {
@@ -78,11 +100,13 @@ impl Search {
 
     fn search(&mut self, name: Name, path: &[Step]) -> bool {
         if let Some(contents) = contents_of_option(name) {
+            self.known.roles.insert(name, Role::Container);
             return self.is_immutable(contents, &then(path, Step::Position(0)));
         }
         let findings = self.probe(path);
         // A collection reports its own changes.
         if findings.collection.get().is_some_and(|(collection, _)| collection == name) {
+            self.known.roles.insert(name, Role::Leaf);
             return true;
         }
         let Some(asked @ Asked { by: Some((visitor, value)), .. }) = findings.asked.get() else {
@@ -93,6 +117,7 @@ impl Search {
         if value != name || !(is_container || is_own_derived_visitor(visitor)) {
             return false;
         }
+        self.known.roles.insert(name, if is_container { Role::Container } else { Role::Derived });
         let Some(bytes) = self.immutable_parts(asked, path) else { return false };
         // A hand-written `Serialize` could store a field that `Deserialize` skips.
         let has_all_fields = findings
@@ -129,7 +154,7 @@ impl Search {
                 (Some(_), _) if is_alias => {}
                 (Some(part_bytes), _) => bytes += part_bytes,
                 (None, Step::Name(variant)) if asked.kind == Kind::Enum => {
-                    self.doubted_variants.insert(variant);
+                    self.known.doubted_variants.insert(variant);
                 }
                 (None, _) => return None,
             }

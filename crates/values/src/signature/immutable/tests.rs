@@ -1,28 +1,30 @@
-use std::any::type_name;
+use std::any::{TypeId, type_name};
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::marker::PhantomData;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, RwLock};
 use std::time::{Duration, SystemTime};
 
 use chrono::{DateTime, Utc};
 use rust_decimal::Decimal;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use uuid::Uuid;
 
-use crate::cbor;
+use super::{Known, deserialize};
 use crate::signature::note_collection;
 
-/// For a value that has every variant of these types.
+/// For any value of the type.
 fn is_immutable<T: DeserializeOwned + 'static>() -> bool {
-    is_immutable_with::<T>(&["Ok", "Err", "Unit", "Newtype", "Tuple", "Struct", "Counter"])
+    doubted_variants::<T>().is_some_and(|variants| variants.is_empty())
 }
 
-fn is_immutable_with<T: DeserializeOwned + 'static>(variants: &[&str]) -> bool {
-    super::is_immutable::<T>(&cbor::encode(&variants).unwrap())
+fn doubted_variants<T: DeserializeOwned + 'static>() -> Option<Vec<&'static str>> {
+    let known = Known::of(TypeId::of::<T>(), type_name::<T>(), deserialize::<T>)?;
+    Some(known.doubted_variants.iter().copied().collect())
 }
 
 /// The verdicts on types that have this part in each kind of place.
@@ -236,14 +238,90 @@ fn a_collection_is_immutable_unless_a_lock_can_replace_it() {
 }
 
 #[test]
-fn only_the_variants_that_a_value_has_count() {
-    type Mixed = Vec<Variants<Line, Tagged, Hidden<u8>>>;
-    let verdicts =
-        ["Unit", "Newtype", "Tuple", "Struct", "Record"].map(|name| is_immutable_with::<Mixed>(&[name]));
-    assert_eq!(verdicts, [true, true, false, false, false]);
+fn only_the_variants_with_a_doubt_are_doubted() {
+    let doubted = doubted_variants::<Vec<Variants<Line, Tagged, Hidden<u8>>>>();
+    assert_eq!(doubted.unwrap(), ["Record", "Struct", "Tuple"]);
 }
 
 #[test]
 fn a_type_is_not_immutable_because_its_parent_was_assumed_to_be() {
-    assert!(!is_immutable_with::<Result<Parent, Child>>(&["Err"]));
+    assert_eq!(doubted_variants::<Result<Parent, Child>>().unwrap(), ["Err", "Ok"]);
+}
+
+/// The verdicts on a value by itself, and within containers.
+fn verdicts<T: Serialize + DeserializeOwned + 'static>(value: impl Fn() -> T) -> [bool; 3] {
+    [
+        super::is_immutable(&value()),
+        super::is_immutable(&vec![None, Some(Box::new(value()))]),
+        super::is_immutable(&HashMap::from([(Uuid::nil(), (1, Ok::<_, u8>([value()])))])),
+    ]
+}
+
+#[derive(Serialize, Deserialize)]
+enum Quota {
+    Unlimited,
+    Fixed { price: Decimal, until: Option<DateTime<Utc>> },
+    Used(AtomicU64),
+}
+
+#[test]
+fn only_the_variants_that_a_value_has_count() {
+    assert_eq!(verdicts(|| Quota::Unlimited), [true; 3]);
+    assert_eq!(
+        verdicts(|| Quota::Fixed { price: Decimal::ONE, until: Some(DateTime::UNIX_EPOCH) }),
+        [true; 3]
+    );
+    assert_eq!(verdicts(|| Quota::Used(0.into())), [false; 3]);
+}
+
+#[test]
+fn a_field_that_is_left_out_is_doubted_if_a_variant_could_hide_a_lock() {
+    #[derive(Serialize, Deserialize)]
+    struct Sparse<T> {
+        #[serde(skip_serializing_if = "is_unused")]
+        field: Option<T>,
+    }
+
+    fn is_unused<T>(_: &T) -> bool {
+        true
+    }
+
+    assert_eq!(verdicts(|| Sparse { field: Some(1) }), [true; 3]);
+    assert_eq!(verdicts(|| Sparse { field: Some(Quota::Used(0.into())) }), [false; 3]);
+}
+
+#[test]
+fn a_skipped_lock_that_a_hand_written_serialize_adds_to_a_field_is_found() {
+    #[derive(Default, Deserialize)]
+    struct InPadding {
+        page: String,
+        total: u32,
+        #[serde(skip)]
+        recent: AtomicU32,
+    }
+
+    impl Serialize for InPadding {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            let mut fields = serializer.serialize_struct("InPadding", 2)?;
+            fields.serialize_field("page", &self.page)?;
+            fields.serialize_field("total", &(self.total + self.recent.load(Ordering::Relaxed)))?;
+            fields.end()
+        }
+    }
+
+    #[derive(Deserialize)]
+    enum InVariant {
+        Counted(u32, #[serde(skip)] AtomicU32),
+    }
+
+    impl Serialize for InVariant {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            let Self::Counted(total, recent) = self;
+            BTreeMap::from([("Counted", [total + recent.load(Ordering::Relaxed)])]).serialize(serializer)
+        }
+    }
+
+    assert!(is_immutable::<InPadding>() && is_immutable::<InVariant>(), "their types alone show nothing");
+    assert_eq!(verdicts(InPadding::default), [false; 3]);
+    assert_eq!(verdicts(|| InVariant::Counted(0, 0.into())), [false; 3]);
 }
