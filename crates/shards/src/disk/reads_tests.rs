@@ -215,6 +215,24 @@ fn a_loop_of_cached_lookups_yields() {
 }
 
 #[test]
+fn a_loop_of_large_cached_values_yields_sooner() {
+    with_rows(0, async |volume, machine| {
+        store(machine, [1_000], true);
+        assert_eq!(current(machine).len(), 801);
+        volume.set_page_cache(PageCache::Warm);
+        let mut lookups = 0;
+        let all = async {
+            for _ in 0..200 {
+                get(machine, key(1_000)).await.unwrap();
+                lookups += 1;
+            }
+        };
+        future::select(pin!(all), future::ready(())).await;
+        assert!((1..50).contains(&lookups), "{lookups}");
+    });
+}
+
+#[test]
 fn a_damaged_block_fails_the_files_alike_whether_it_is_cached_or_not() {
     let problem = |page_cache, kind| {
         let mut problem = None;
