@@ -4,6 +4,7 @@
 
 mod crates;
 mod excerpts;
+mod guarantees;
 mod logs;
 mod markdown;
 mod modules;
@@ -42,6 +43,7 @@ const RULES: &[fn(&Repo) -> Vec<Breach>] = &[
     logs::check,
     modules::check,
     pages::check,
+    guarantees::check,
     public_api::check,
     tests_wait::check,
     weight::check,

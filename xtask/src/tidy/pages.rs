@@ -1,6 +1,4 @@
-//! Links in Markdown resolve, the guide is complete, and each of its guarantees names a test of the fast tier.
-
-use std::collections::BTreeSet;
+//! Links in Markdown resolve, and the guide is complete.
 
 use super::markdown;
 use super::repo::{Breach, File, Repo};
@@ -17,41 +15,7 @@ pub(super) fn check(repo: &Repo) -> Vec<Breach> {
             breaches.extend(check_page(repo, file));
         }
     }
-    if let Some(page) = repo.file(GUARANTEES) {
-        breaches.extend(check_guarantees(repo, page));
-    }
     breaches
-}
-
-/// Each code span in the last column of a table is the name of a test, and so is each long name in a paragraph.
-fn check_guarantees(repo: &Repo, page: &File) -> Vec<Breach> {
-    let sources = repo.files.iter().filter(|file| file.path.ends_with(".rs"));
-    let named = |attributes: &[&str]| -> BTreeSet<&str> {
-        sources.clone().flat_map(|file| functions_with(&file.text, attributes)).collect()
-    };
-    let (tests, slow_tests) = (named(&["#[test]", "#[tokio::test"]), named(&["#[tier::slow]"]));
-    let mut breaches = Vec::new();
-    for (at, row) in page.text.lines().enumerate() {
-        let last_cell = row.strip_suffix('|').and_then(|row| row.rsplit_once('|')).map(|(_, cell)| cell);
-        let spans = last_cell.unwrap_or(row).split('`').skip(1).step_by(2);
-        let names =
-            Vec::from_iter(spans.filter(|span| last_cell.is_some() || span.matches('_').count() >= 3));
-        if !names.is_empty() && names.iter().all(|name| slow_tests.contains(name)) {
-            breaches.push(page.breach(at + 1, "only slow tests check this guarantee: name a fast one too"));
-        }
-        for name in names.iter().filter(|name| !tests.contains(*name)) {
-            breaches.push(
-                page.breach(at + 1, format!("there is no test `{name}`: name the test of this guarantee")),
-            );
-        }
-    }
-    breaches
-}
-
-/// The name of the first function after each of these attributes.
-fn functions_with<'a>(source: &'a str, attributes: &[&str]) -> Vec<&'a str> {
-    let found = attributes.iter().flat_map(|attribute| source.match_indices(*attribute));
-    found.filter_map(|(at, _)| Some(source[at..].split_once("fn ")?.1.split_once('(')?.0)).collect()
 }
 
 /// What is wrong with a link. Other sites, and names that rustdoc resolves, have a colon.
@@ -132,7 +96,6 @@ fn headings(text: &str) -> impl Iterator<Item = String> {
 
 const PAGES: &str = "docs/pages/";
 const SUMMARY: &str = "docs/pages/SUMMARY.md";
-const GUARANTEES: &str = "docs/pages/guarantees.md";
 /// What compiles the Rust of pages. The second has the page that needs OpenTelemetry.
 const TESTS: [&str; 2] = ["docs/src/lib.rs", "opentelemetry/tests/collector.rs"];
 
@@ -164,30 +127,6 @@ mod tests {
     fn links_that_lead_nowhere_are_caught() {
         let text = "fine\n[a](gone.md)\n[b](../a.md)\n[c](/a.md)\n[d](docs/pages/one.md#no)\n";
         assert_eq!(with("a.md", text), ["a.md:2", "a.md:3", "a.md:4", "a.md:5"]);
-    }
-
-    #[test]
-    fn a_guarantee_that_names_no_test_is_caught() {
-        let page = "| `Maybe` | `one`, `two` |\n| crash | `one`, `renamed` |\n| pause | `helper` |\n\
-                    `call_holder` retries.\n`this_test_is_gone` checks it.\n";
-        let repo = Repo::made_of(&[
-            (SUMMARY, "(guarantees.md)"),
-            (TESTS[0], "include_str!(\"../pages/guarantees.md\")"),
-            ("suite.rs", "#[test]\nfn one() {}\nfn helper() {}\n#[tokio::test]\nasync fn two() {}\n"),
-            (GUARANTEES, page),
-        ]);
-        assert_eq!(places(&check(&repo)), [2, 3, 5].map(|line| format!("{GUARANTEES}:{line}")));
-    }
-
-    #[test]
-    fn a_guarantee_with_only_slow_tests_is_caught() {
-        let repo = Repo::made_of(&[
-            (SUMMARY, "(guarantees.md)"),
-            (TESTS[0], "include_str!(\"../pages/guarantees.md\")"),
-            ("suite.rs", "#[test]\nfn one() {}\n#[tier::slow]\n#[test]\nfn two() {}\n"),
-            (GUARANTEES, "| crash | `one`, `two` |\n| pause | `two` |\n"),
-        ]);
-        assert_eq!(places(&check(&repo)), [format!("{GUARANTEES}:2")]);
     }
 
     #[test]
