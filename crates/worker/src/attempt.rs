@@ -10,7 +10,7 @@ use netkernel::host::watch;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use workflow::__worker::{Activity, Assignment, Emitter, Link, Offer, timed_out, withdrawn};
-use workflow::{Failure, KIND_PREFIX, Payload};
+use workflow::{Failure, KIND_PREFIX, Payload, ReadBack};
 
 use crate::process::{Child, Children};
 
@@ -158,8 +158,8 @@ impl Attempt {
     ///
     /// # Errors
     ///
-    /// That of [`check`](Self::check), or a permanent failure if the value is over 256 KiB or cannot be encoded.
-    pub async fn emit<T: Serialize + Sync + ?Sized>(&self, value: &T) -> Result<(), Failure> {
+    /// That of [`check`](Self::check), or a permanent failure if the value is over 256 KiB, cannot be encoded, or would be [read as another variant](ReadBack).
+    pub async fn emit<T: ReadBack + Sync + ?Sized>(&self, value: &T) -> Result<(), Failure> {
         let value = self.0.link.encode_progress(value)?;
         netkernel::host::select! {
             biased;
@@ -173,7 +173,7 @@ impl Attempt {
     /// # Errors
     ///
     /// As for `emit`.
-    pub fn emit_blocking<T: Serialize + ?Sized>(&self, value: &T) -> Result<(), Failure> {
+    pub fn emit_blocking<T: ReadBack + ?Sized>(&self, value: &T) -> Result<(), Failure> {
         self.0.progress.send_blocking(self.0.link.encode_progress(value)?, &self.0.activity)
     }
 

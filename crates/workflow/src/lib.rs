@@ -83,6 +83,7 @@ pub use format::filter::{Action, Filter};
 pub use format::journal::{Entry, Progress, Sort};
 pub use format::payload::Payload;
 pub use format::pending::Pending;
+pub use format::read_back::ReadBack;
 pub use format::rewind::{Resume, ResumeDetails, Resumed};
 pub use format::set_aside::SetAside;
 pub use format::summary::{RunInfo, Stage, Status, Summary, Warning};

@@ -67,7 +67,7 @@ impl<I, O> Flow<I, O> {
     pub fn declare(self, node: &Service, kind: Kind<I, O>) -> Result<(), SpawnError>
     where
         I: Serialize + DeserializeOwned + 'static,
-        O: Serialize + 'static,
+        O: Serialize + DeserializeOwned + 'static,
     {
         kind.settings.declare(node, self.name)
     }

@@ -427,7 +427,7 @@ async fn the_page_leads_to_a_stuck_run_and_retries_it(place: &Place, node: &Node
 fn declare<I, O>(shop: &Cluster, name: &'static str, kind: Kind<I, O>) -> Workflows<I, O>
 where
     I: serde::Serialize + serde::de::DeserializeOwned + 'static,
-    O: serde::Serialize + 'static,
+    O: serde::Serialize + serde::de::DeserializeOwned + 'static,
 {
     let flow = Flow::named(name);
     flow.declare(shop.durable_service(), kind).unwrap();

@@ -26,7 +26,7 @@ impl App {
     ) -> Self
     where
         I: Serialize + DeserializeOwned + 'static,
-        O: Serialize + 'static,
+        O: Serialize + DeserializeOwned + 'static,
         F: Future<Output = Result<O, Failure>> + Send + 'static,
     {
         self.workflow_with(flow, Kind::new(function))
@@ -36,7 +36,7 @@ impl App {
     pub fn workflow_with<I, O>(mut self, flow: Flow<I, O>, kind: Kind<I, O>) -> Self
     where
         I: Serialize + DeserializeOwned + 'static,
-        O: Serialize + 'static,
+        O: Serialize + DeserializeOwned + 'static,
     {
         self.declarations.add(
             ("workflow", flow.name()),
@@ -97,7 +97,7 @@ impl App {
     pub fn signal<I, O, T>(mut self, flow: Flow<I, O>, signal: Signal<T>) -> Self
     where
         I: Serialize + DeserializeOwned + 'static,
-        O: Serialize + 'static,
+        O: Serialize + DeserializeOwned + 'static,
         T: Serialize + DeserializeOwned + 'static,
     {
         let accept = move |kind: Kind<I, O>| kind.accepting(signal);

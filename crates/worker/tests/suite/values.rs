@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clusterluck::sim::SECOND;
+use serde::{Deserialize, Serialize};
 use worker::{Attempt, Failure, Task, Worker};
 use workflow::{Retry, Workflow};
 
@@ -46,6 +47,30 @@ fn the_largest_values_of_progress_do_not_share_a_turn() {
         .await;
         site.begin("a", 0).await;
         site.result_after(3, "a").await.unwrap();
+        Ok(())
+    });
+}
+
+#[test]
+fn progress_that_would_arrive_as_another_variant_is_rejected() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Amount {
+        Percent(u8),
+        Cents(u64),
+    }
+    on_site(one_task, async |site| {
+        site.add_worker(|| {
+            Worker::new().task(WORK, async |_, attempt| {
+                attempt.emit(&Amount::Percent(5)).await?;
+                let rejected = attempt.emit(&Amount::Cents(50)).await.err();
+                Ok(format!("{rejected:?}"))
+            })
+        })
+        .await;
+        site.begin("a", 0).await;
+        assert!(site.result_after(2, "a").await.unwrap().contains("narrower variant"));
+        assert_eq!(site.progress("a").await, "5.");
         Ok(())
     });
 }

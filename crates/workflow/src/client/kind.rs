@@ -19,7 +19,7 @@ use crate::execution::retry::Retry;
 use crate::format::failure::Failure;
 use crate::format::failure::shortened;
 use crate::format::payload::Payload;
-use crate::format::readers::Readers;
+use crate::format::read_back::ReadBack;
 use crate::format::timetable::Overlap;
 use crate::function::Workflow;
 use crate::names;
@@ -48,7 +48,7 @@ pub struct Kind<I, O> {
 impl<I, O> Kind<I, O>
 where
     I: Serialize + DeserializeOwned + 'static,
-    O: Serialize + 'static,
+    O: Serialize + DeserializeOwned + 'static,
 {
     /// A kind whose runs execute `function`, which is usually an `async fn(Workflow, I) -> Result<O, Failure>`.
     pub fn new<F>(function: impl Fn(Workflow, I) -> F + Send + Sync + 'static) -> Self
@@ -65,7 +65,7 @@ where
             canonical: |input, system| Payload::of(&input.decode_in::<I>(system)?),
             replacing: Payload::replacing::<I>,
         };
-        Self { settings: Settings::new(function, input, Readers::default().with::<I>()), types: PhantomData }
+        Self { settings: Settings::new(function, input), types: PhantomData }
     }
 
     /// Makes its new runs lenient. It is for tests of the runs that earlier releases have stored.
@@ -79,7 +79,7 @@ where
     /// a value is stored, and the wait that it does not fit sets it aside.
     pub fn accepting<T: Serialize + DeserializeOwned>(mut self, signal: names::Signal<T>) -> Self {
         self.settings.signals.insert(signal.name().to_owned(), Check::of::<T>());
-        self.read_back::<T>()
+        self
     }
 
     /// Maintains an index of its view. Runs that are already stored are indexed in the background.
@@ -111,14 +111,6 @@ where
     /// As [`durable::Kind::idempotency_ttl`], for commands such as a rewind. The idempotency key of a signal lasts as long as its run.
     pub fn idempotency_ttl(mut self, time: Duration) -> Self {
         self.settings.idempotency_ttl = Some(time);
-        self
-    }
-
-    /// Reads each result, signal or progress of this type back, and rejects one that would arrive as another variant of an untagged enum.
-    ///
-    /// The types of the input and of [accepted](Self::accepting) signals are read back anyway. Of the others, only `Serialize` is known.
-    pub fn read_back<T: Serialize + DeserializeOwned>(mut self) -> Self {
-        self.settings.readers = self.settings.readers.with::<T>();
         self
     }
 
@@ -232,9 +224,7 @@ where
     ///
     /// It follows the declaration that most of the running members have, and starts no run while most of them lack it.
     pub fn schedule(mut self, key: &str, schedule: Schedule, input: &I, overlap: Overlap) -> Self {
-        self.settings
-            .schedules
-            .insert(key.to_owned(), (schedule, self.settings.readers.encode(input, Form::Readable), overlap));
+        self.settings.schedules.insert(key.to_owned(), (schedule, input.to_payload(Form::Readable), overlap));
         self
     }
 }

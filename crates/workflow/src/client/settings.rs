@@ -21,7 +21,6 @@ use crate::format::deaths::Process;
 use crate::format::error::Error;
 use crate::format::failure::shortened;
 use crate::format::payload::Payload;
-use crate::format::readers::Readers;
 use crate::format::timetable::Overlap;
 use crate::format::wire::KIND_PREFIX;
 use crate::queue::{QUEUE_PREFIX, Retired};
@@ -31,7 +30,6 @@ pub(crate) struct Settings {
     input: InputType,
     function: Function,
     pub(super) signals: BTreeMap<String, Check>,
-    pub(super) readers: Readers,
     pub(crate) indexes: Indexes,
     pub(super) initial_view: Option<InitialView>,
     pub(super) idempotency_ttl: Option<Duration>,
@@ -52,12 +50,11 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(super) fn new(function: Function, input: InputType, readers: Readers) -> Self {
+    pub(super) fn new(function: Function, input: InputType) -> Self {
         Self {
             function,
             input,
             signals: BTreeMap::new(),
-            readers,
             indexes: Vec::new(),
             initial_view: None,
             idempotency_ttl: None,
@@ -111,7 +108,6 @@ impl Settings {
             statistics: system.statistics().subject("workflow", name),
             input: self.input,
             signals: self.signals,
-            readers: self.readers,
             indexes: self.indexes,
             initial_view: self.initial_view,
             idempotency_ttl: self.idempotency_ttl,

@@ -4,15 +4,16 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
+use durable::seams::hosting::with_requests;
 use futures_util::future::join_all;
 use genserver::trace;
 use netkernel::host;
-use serde::Serialize;
 
 use crate::execution::emitter::Emitter;
 use crate::execution::runtime::{isolated, lower_priority_of_thread};
 use crate::execution::step::Step;
 use crate::format::failure::Failure;
+use crate::format::read_back::ReadBack;
 
 /// One attempt of a [blocking step](crate::Workflow::blocking_step).
 pub struct BlockingStep {
@@ -47,7 +48,7 @@ impl BlockingStep {
     /// # Errors
     ///
     /// Those of [`Step::emit`] and of [`check`](Self::check).
-    pub fn emit<T: Serialize + ?Sized>(&self, value: &T) -> Result<(), Failure> {
+    pub fn emit<T: ReadBack + ?Sized>(&self, value: &T) -> Result<(), Failure> {
         self.progress.send_blocking(self.step.encode(value)?, self.step.activity())
     }
 }
@@ -61,7 +62,7 @@ pub(crate) async fn run<T: Send + 'static>(
     let (progress, mut emitted) = Emitter::channel(true);
     let blocking = BlockingStep { step: Arc::clone(&step), progress };
     // The run may have found no thread, and have gone on.
-    let thread = on_thread(move || blocking.check().and_then(|()| work(&blocking)));
+    let thread = on_thread(move || blocking.check().and_then(|()| with_requests(|| work(&blocking))));
     let mut stored = Ok(());
     while let Some(values) = emitted.next().await {
         let appended = join_all(values.into_iter().map(|value| step.append(Some(value)))).await;

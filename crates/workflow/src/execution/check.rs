@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use netkernel::host;
 
+use crate::execution::handles::ESCAPED;
 use crate::execution::polling::Function;
 use crate::execution::{Execution, Shared};
 use crate::replay::{End, Replay, Rest};
@@ -66,29 +67,45 @@ fn difference(copy: &Arc<Execution>, begun: &BTreeMap<String, u64>, end: Option<
     }
 }
 
-/// The function is about to leave memory. Pauses or warns if a timer of tokio would leave with it.
-pub(crate) fn search_for_timer(original: &Execution, shared: MutexGuard<'_, Shared>) {
-    if shared.replay.history().entries().len() > SEARCHED_ENTRIES_MAX {
-        return;
-    }
-    let copy = copy(original, &shared.replay);
-    drop(shared);
-    if catch_unwind(AssertUnwindSafe(|| has_timer(&copy))).unwrap_or(false) {
-        original.lock().replay.pause_or_warn(TIMER.to_owned());
+/// What a function leaves outside itself when it leaves memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Leftover {
+    /// A timer of tokio, which would never fire.
+    Timer,
+    /// A task with one of its handles, whose requests would fail unnoticed.
+    Task,
+}
+
+impl Leftover {
+    /// Pauses the run, or warns if it is lenient.
+    pub(crate) fn report(self, replay: &mut Replay) {
+        match self {
+            Self::Timer => replay.pause_or_warn(TIMER.to_owned()),
+            Self::Task => replay.stop(End::Paused(ESCAPED.to_owned())),
+        }
     }
 }
 
-/// Replays a copy on a runtime of its own, whose shutdown fires all its timers.
-pub(crate) fn has_timer(copy: &Arc<Execution>) -> bool {
-    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_time().build() else {
-        return false;
-    };
+/// The function is about to leave memory. It has lingered a hundred times as long as this search takes.
+pub(crate) fn search(original: &Execution, shared: MutexGuard<'_, Shared>) -> Option<Leftover> {
+    let copy = copy(original, &shared.replay);
+    drop(shared);
+    catch_unwind(AssertUnwindSafe(|| leftover(&copy))).ok()?
+}
+
+/// Replays a copy on a runtime of its own, whose shutdown fires all its timers, and drops its tasks before their first poll.
+pub(crate) fn leftover(copy: &Arc<Execution>) -> Option<Leftover> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().ok()?;
     let mut function = copy.function();
     let entered = runtime.enter();
     let end = replay(copy, &mut function);
     drop(entered);
+    let handles = copy.confined_handles();
     runtime.shutdown_background();
-    end.is_none() && function.take_wake()
+    if copy.confined_handles() < handles {
+        return Some(Leftover::Task);
+    }
+    (end.is_none() && function.take_wake()).then_some(Leftover::Timer)
 }
 
 /// Pauses a resumed run whose function would not reach its effects even with the results from before the resume.
@@ -176,12 +193,10 @@ fn is_same(one: Option<&End>, other: Option<&End>) -> bool {
     }
 }
 
-pub(crate) const TIMER: &str = "it waits for a timer of tokio, which would leave memory with it and never fire: use `wf.timeout` or `wf.sleep`";
+const TIMER: &str = "it waits for a timer of tokio, which would leave memory with it and never fire: use `wf.timeout` or `wf.sleep`";
 /// Each check replays the whole journal, so a longer one would make a test slow.
 pub(crate) const ENTRIES_MAX: usize = 200;
 /// The random order does not follow the seed. With this many replays, each run of a seed finds a difference at the same point.
 const SAMPLES: usize = 24;
-/// A search keeps its thread, for some milliseconds with this many.
-const SEARCHED_ENTRIES_MAX: usize = 1_000;
 /// A copy cannot yield its thread.
 const WAKES_MAX: usize = 1 << 20;

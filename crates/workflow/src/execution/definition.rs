@@ -28,7 +28,7 @@ use crate::execution::wave::Wave;
 use crate::format::error::Error;
 use crate::format::journal::{Entry, check_name};
 use crate::format::payload::{Payload, Recorded};
-use crate::format::readers::Readers;
+use crate::format::read_back::ReadBack;
 use crate::format::summary::{RunInfo, Status};
 use crate::format::ticket::QueuePlace;
 use crate::format::timetable::Overlap;
@@ -110,7 +110,6 @@ pub(crate) struct Definition {
     pub(crate) function: Function,
     pub(crate) input: InputType,
     pub(crate) signals: BTreeMap<String, Check>,
-    pub(crate) readers: Readers,
     pub(crate) indexes: Indexes,
     pub(crate) initial_view: Option<InitialView>,
     pub(crate) idempotency_ttl: Option<Duration>,
@@ -161,9 +160,9 @@ impl Definition {
         self.store.kind(&[KIND_PREFIX, &self.name].concat()).key(key)
     }
 
-    /// Encodes a value, and reads it back if the kind knows its type.
-    pub(crate) fn encode<T: Serialize + ?Sized>(&self, value: &T, form: Form) -> Result<Payload, Error> {
-        self.store.system().scope(|| self.readers.encode(value, form))
+    /// Encodes a value, and reads it back.
+    pub(crate) fn encode<T: ReadBack + ?Sized>(&self, value: &T, form: Form) -> Result<Payload, Error> {
+        self.store.system().scope(|| value.to_payload(form))
     }
 
     /// Encodes a view that is declared for `flow`, or says why it cannot be stored.

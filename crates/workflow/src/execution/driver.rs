@@ -10,6 +10,8 @@ use std::time::Duration;
 use netkernel::BoxFuture;
 use tokio::time::Sleep;
 
+use crate::execution::check::Leftover;
+use crate::execution::handles::ESCAPED;
 use crate::execution::polling::{Function, text_of};
 use crate::execution::{Execution, Shared, check};
 use crate::replay::{End, Replay, Rest};
@@ -46,9 +48,21 @@ async fn drive(execution: &Arc<Execution>) -> End {
     {
         end = pause;
     }
+    if !matches!(end, End::Paused(_)) && has_lent_handle(execution) {
+        end = End::Paused(ESCAPED.to_owned());
+    }
     let end = execution.lock().replay.finish(end);
     let _reported_by_the_hook = catch_unwind(AssertUnwindSafe(|| drop(driver)));
     end
+}
+
+/// Whether a function that has ended has given a task one of its handles.
+fn has_lent_handle(execution: &Execution) -> bool {
+    // A step's thread or a function that restarts may have one too, so only a copy can tell.
+    let is_held = execution.confined_handles() > 0
+        && check::search(execution, execution.lock()) == Some(Leftover::Task);
+    // This comes last, because the task may use and drop its handle at any time.
+    is_held || execution.lock().has_refused_request
 }
 
 struct Driver<'a> {
@@ -60,7 +74,7 @@ struct Driver<'a> {
     grace_period: Option<Pin<Box<Sleep>>>,
     /// No operation of a resumed run begins before its end.
     resume_check: Option<BoxFuture<'a, ()>>,
-    /// The length of the journal at the last check of the replay, and at the last search for a timer.
+    /// The length of the journal at the last check of the replay, and at the last search for a leftover.
     checked: usize,
     searched: usize,
 }
@@ -156,7 +170,9 @@ impl Driver<'_> {
             ));
         }
         if is_idle && std::mem::replace(&mut self.searched, length) < length {
-            check::search_for_timer(execution, shared);
+            if let Some(leftover) = check::search(execution, shared) {
+                leftover.report(&mut execution.lock().replay);
+            }
             return Next::Again;
         }
         shared.is_idle = is_idle;

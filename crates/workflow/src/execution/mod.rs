@@ -9,6 +9,7 @@ pub(crate) mod definition;
 pub(crate) mod driver;
 pub(crate) mod emitter;
 pub(crate) mod failure_log;
+pub(crate) mod handles;
 pub(crate) mod handover;
 pub(crate) mod perform;
 pub(crate) mod polling;
@@ -25,10 +26,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use durable::seams::hosting::ConfinedCaller;
 use durable::{Committed, Conclusion};
 use netkernel::host::Tasks;
 use tokio::sync::oneshot;
@@ -59,6 +61,8 @@ pub(crate) struct Execution {
     pub(crate) polls: Arc<Polls>,
     /// They end with the execution.
     pub(crate) tasks: Tasks,
+    /// The source of the function's handles, from its first `get`. `None` in a lenient run.
+    confined: OnceLock<Option<ConfinedCaller>>,
     shared: Mutex<Shared>,
     /// `None` for a copy that checks a replay.
     request_flush: Option<RequestFlush>,
@@ -97,6 +101,8 @@ pub(crate) struct Shared {
     pub(crate) finished: BTreeMap<String, Begun>,
     /// The queues whose permits the run or its ancestors hold.
     pub(crate) permits: Vec<String>,
+    /// A task has used one of the function's [handles].
+    has_refused_request: bool,
     open_turn: Option<OpenTurn>,
 }
 
@@ -218,6 +224,7 @@ impl Execution {
             scope: Mutex::default(),
             form: replay.policy().form(),
             polls: Arc::default(),
+            confined: OnceLock::new(),
             shared: Mutex::new(Shared { replay, ..Shared::default() }),
             request_flush,
         })

@@ -5,7 +5,6 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::select;
-use serde::Serialize;
 use tokio::sync::oneshot;
 
 use crate::execution::Execution;
@@ -15,6 +14,7 @@ use crate::execution::report::Report;
 use crate::format::failure::Failure;
 use crate::format::journal::{Id, idempotency_key};
 use crate::format::payload::Payload;
+use crate::format::read_back::ReadBack;
 
 /// One attempt of a [step](crate::Workflow::step).
 pub struct Step {
@@ -63,12 +63,12 @@ impl Step {
     ///
     /// # Errors
     ///
-    /// A permanent failure if the value is over 256 KiB, or cannot be encoded.
-    pub async fn emit<T: Serialize + Sync + ?Sized>(&self, value: &T) -> Result<(), Failure> {
+    /// A permanent failure if the value is over 256 KiB, cannot be encoded, or would be [read as another variant](ReadBack).
+    pub async fn emit<T: ReadBack + Sync + ?Sized>(&self, value: &T) -> Result<(), Failure> {
         self.append(Some(self.encode(value)?)).await
     }
 
-    pub(crate) fn encode<T: Serialize + ?Sized>(&self, value: &T) -> Result<Payload, Failure> {
+    pub(crate) fn encode<T: ReadBack + ?Sized>(&self, value: &T) -> Result<Payload, Failure> {
         self.execution.definition.encode(value, self.execution.form).map_err(Failure::permanent)
     }
 

@@ -41,7 +41,7 @@ impl Workflow {
     /// # Errors
     ///
     /// The child has no result, its input is too large, or this run was cancelled.
-    pub async fn child<I: Serialize + Sync, O: DeserializeOwned>(
+    pub async fn child<I: Serialize + DeserializeOwned + Sync, O: DeserializeOwned>(
         &self,
         name: impl Into<String>,
         kind: &Workflows<I, O>,
@@ -78,7 +78,7 @@ impl Workflow {
     /// key does not answer for 5 s, this one succeeds and may be [set aside](Run::set_aside).
     ///
     /// It also fails if its key is malformed, its input is too large, or this run was cancelled.
-    pub async fn start<I: Serialize + Sync, O>(
+    pub async fn start<I: Serialize + DeserializeOwned + Sync, O>(
         &self,
         name: impl Into<String>,
         run: &Run<I, O>,
@@ -124,7 +124,7 @@ impl Workflow {
     /// # Errors
     ///
     /// Its key is malformed, the value is too large, or this run was cancelled.
-    pub async fn send_to<I, O, T: Serialize + Sync>(
+    pub async fn send_to<I, O, T: Serialize + DeserializeOwned + Sync>(
         &self,
         run: &Run<I, O>,
         signal: Signal<T>,

@@ -168,7 +168,7 @@ impl Workflow {
     pub(crate) async fn run<I, O, F>(self, input: Payload, function: impl FnOnce(Self, I) -> F) -> Recorded
     where
         I: DeserializeOwned,
-        O: Serialize,
+        O: Serialize + DeserializeOwned,
         F: Future<Output = Result<O, Failure>>,
     {
         let running =

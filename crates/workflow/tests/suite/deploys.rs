@@ -152,7 +152,7 @@ fn after_a_deploy_has_removed_the_last_step_of_a_lenient_run_a_wait_makes_steps_
 
 /// A loop that restarts at each signal.
 fn endless<I: Serialize + DeserializeOwned + Send + Sync + 'static>() -> Build {
-    async fn round<I: Serialize + Sync>(wf: Workflow, input: I) -> Result<(), Failure> {
+    async fn round<I: Serialize + DeserializeOwned + Sync>(wf: Workflow, input: I) -> Result<(), Failure> {
         wf.receive(Signal::<()>::named("next")).await?;
         wf.restart(&input).await
     }

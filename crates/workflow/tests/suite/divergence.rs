@@ -348,6 +348,22 @@ fn a_timeout_of_tokio_pauses_its_run_and_that_of_the_workflow_fires() {
 }
 
 #[test]
+fn a_timeout_of_tokio_pauses_a_run_with_a_long_journal() {
+    async fn late(wf: Workflow, _: Outside, _: u64) -> Outcome {
+        for _ in 0..11 {
+            join_all((0..100).map(|nth| wf.random(nth.to_string()))).await;
+        }
+        let paid = wf.receive(Signal::<()>::named("paid"));
+        Ok(tokio::time::timeout(60 * SECOND, paid).await.is_err().to_string())
+    }
+    on_strict(late, unchecked, async |site, _| {
+        site.begin("a", 0).await;
+        assert_paused(&site.after(30, "a").await, "use `wf.timeout`");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_timeout_of_tokio_is_reported_in_a_lenient_run() {
     on_flows(1, impatient, Flow::lenient, async |site, _| {
         site.begin("a", 0).await;

@@ -24,7 +24,7 @@ fn bad_requests_get_typed_errors_and_change_nothing() {
         async |store, _| {
             let (run, large) = (run(&store, "a"), "x".repeat(200 << 10));
             assert_eq!(
-                (run.send(Signal::named("go"), &"x").await, run.cancel().await),
+                (run.send(Signal::named("go"), &"x".to_owned()).await, run.cancel().await),
                 (Err(Error::NotFound), Err(Error::NotFound))
             );
             assert_eq!(run.result().await, Err(Error::NotFound));
@@ -36,9 +36,11 @@ fn bad_requests_get_typed_errors_and_change_nothing() {
                 (Err(Error::InputDiffers), Err(Error::InputDiffers))
             );
 
-            for signal in
-                [run.send(Signal::named("og"), &"x"), run.send(Signal::named("go"), &7), run.signal("", "x")]
-            {
+            for signal in [
+                run.send(Signal::named("og"), &"x".to_owned()),
+                run.send(Signal::named("go"), &7),
+                run.signal("", "x"),
+            ] {
                 assert!(matches!(signal.await, Err(Error::Invalid { .. })));
             }
             assert!(matches!(
@@ -50,9 +52,12 @@ fn bad_requests_get_typed_errors_and_change_nothing() {
             for expected in [Ok(()), Ok(()), Err(Error::Backlog)] {
                 assert_eq!(run.send(Signal::named("other"), &large).await, expected);
             }
-            run.send(Signal::named("go"), &"done").await?;
+            run.send(Signal::named("go"), &"done".to_owned()).await?;
             assert_eq!(untyped.result().await?.to_string(), "\"done\"");
-            assert_eq!(run.send(Signal::named("go"), &"x").await, Err(Error::Ended(Status::Completed)));
+            assert_eq!(
+                run.send(Signal::named("go"), &"x".to_owned()).await,
+                Err(Error::Ended(Status::Completed))
+            );
             let mistyped = Workflows::<u64, u64>::new(&store, "flows").key("a").result().await;
             assert!(matches!(mistyped, Err(Error::Unreadable { .. })));
             let misspelt = Workflows::<u64, u64>::new(&store, "flws").key("a").start(&1).await;
@@ -139,7 +144,7 @@ fn a_changed_type_or_a_missing_kind_holds_a_run_until_the_rollback() {
         let changed =
             async |wf: Workflow, _, _| Ok(wf.step("first", |_| async { Ok(7_u8) }).await?.to_string());
         site.switch_to(declared(&ran, changed, defaults)).await;
-        site.with(async |store| run(&store, "a").send(Signal::named("go"), &"kept").await).await?;
+        site.with(async |store| run(&store, "a").send(Signal::named("go"), &"kept".to_owned()).await).await?;
         site.world.run_for(SECOND).await;
         let problems = site.problems().await;
         assert!(problems.contains("`first` is no `u8`"), "{problems}");

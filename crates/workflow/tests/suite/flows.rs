@@ -107,13 +107,13 @@ impl Counter {
 
     pub(super) async fn notify(&mut self, key: String, name: String, cx: &mut Cx<Self>) {
         let run = cx.resource::<Workflows<u64, String>>().unwrap().key(key);
-        run.send_from(cx, Signal::named(name.leak()), &"from a turn").unwrap();
+        run.send_from(cx, Signal::named(name.leak()), &"from a turn".to_owned()).unwrap();
     }
 
     pub(super) async fn launch(&mut self, key: String, cx: &mut Cx<Self>) {
         let run = cx.resource::<Workflows<u64, String>>().unwrap().key(key);
         run.start_from(cx, &self.0).unwrap();
-        run.send_from(cx, Signal::named("go"), &"from a turn").unwrap();
+        run.send_from(cx, Signal::named("go"), &"from a turn".to_owned()).unwrap();
     }
 }
 

@@ -59,6 +59,7 @@ mod signatures;
 mod simulated;
 mod sizes;
 mod spans;
+mod spawned_tasks;
 mod targets;
 mod unknown_fields;
 mod values;

@@ -162,7 +162,7 @@ fn the_retry_of_a_signal_does_not_reach_the_next_run() {
         let test = site.with(async move |store| {
             let run = run(&store, key);
             let mut signal = run
-                .send(Signal::named("approved"), &"ada")
+                .send(Signal::named("approved"), &"ada".to_owned())
                 .idempotency_key("once")
                 .timeout(60 * SECOND)
                 .into_future();

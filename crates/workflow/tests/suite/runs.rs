@@ -40,7 +40,7 @@ fn a_run_waits_without_memory_and_no_recorded_step_runs_again_after_a_crash() {
         .await?;
         site.restart().await;
         site.with(async |store| {
-            run(&store, "a").send(Signal::named("shipped"), &"parcel").await?;
+            run(&store, "a").send(Signal::named("shipped"), &"parcel".to_owned()).await?;
             assert_eq!(run(&store, "a").result().await?, "pay 5 reserve parcel true");
             assert_eq!(run(&store, "b").result().await?, "pay 6 reserve expired true");
             let summary = run(&store, "b").describe().await?;

@@ -21,7 +21,7 @@ fn a_signal_of_another_type_is_set_aside_and_shown() {
         assert_warned(&summary, "a signal `go` was set aside, because it is no `alloc::string::String`");
         assert_eq!(summary.status, Status::Waiting);
         site.with(async |store| {
-            run(&store, "a").send(Signal::named("go"), &"parcel").await?;
+            run(&store, "a").send(Signal::named("go"), &"parcel".to_owned()).await?;
             assert_eq!(run(&store, "a").result().await?, "parcel");
             let journal = run(&store, "a").journal().take(9).await?;
             assert!(journal.iter().map(|(_, entry)| &entry.name).eq([
@@ -69,7 +69,7 @@ fn a_signal_that_was_refused_can_be_repeated_under_its_idempotency_key() {
     with_flows(late, defaults, async |store, _| {
         let (run, large) = (run(&store, "a"), "x".repeat(200 << 10));
         let (paid, text) = (
-            || run.send(Signal::named("paid"), &"450").idempotency_key("1"),
+            || run.send(Signal::named("paid"), &"450".to_owned()).idempotency_key("1"),
             |id| run.send(Signal::named("text"), &large).idempotency_key(id),
         );
         assert_eq!(paid().await, Err(Error::NotFound));

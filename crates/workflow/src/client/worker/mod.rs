@@ -25,6 +25,7 @@ use crate::format::error::Error;
 use crate::format::failure::{Failure, shortened};
 pub use crate::format::outline::Outline;
 use crate::format::payload::{BYTES_MAX, Payload, STEP_BYTES_MAX};
+use crate::format::read_back::ReadBack;
 pub use crate::format::task::{
     Assignment, Demand, Details, HEARTBEAT_PERIOD, Load, News, Offer, Permission, SLOTS_MAX, Update,
     WorkerPhase,
@@ -264,12 +265,9 @@ impl Link {
     }
 
     /// As for [`Step::emit`](crate::Step::emit).
-    pub fn encode_progress<T: Serialize + ?Sized>(&self, value: &T) -> Result<Payload, Failure> {
-        let value = self
-            .store
-            .system()
-            .scope(|| Payload::in_form(value, Form::Readable))
-            .map_err(Failure::permanent)?;
+    pub fn encode_progress<T: ReadBack + ?Sized>(&self, value: &T) -> Result<Payload, Failure> {
+        let value =
+            self.store.system().scope(|| value.to_payload(Form::Readable)).map_err(Failure::permanent)?;
         durable::Value::copy_of(value.as_bytes()).map_err(Failure::permanent)?;
         Ok(value)
     }
