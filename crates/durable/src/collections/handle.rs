@@ -197,7 +197,7 @@ impl Handle {
             core.error.clone()
         };
         if let Some(reason) = error {
-            self.fail(Error::rolled_back(reason)).await
+            self.fail::<()>(Error::rolled_back(reason)).await;
         }
     }
 
@@ -205,7 +205,7 @@ impl Handle {
     async fn check_names(&self, link: &Link, header: Header, rows: &[(Bytes, Bytes)]) {
         if let Err(reason) = link.check_names(header, rows).await {
             link.report_unreadable(reason);
-            self.fail(Error::UnreadableState { tag: "row".to_owned(), version: 1 }).await
+            self.fail::<()>(Error::UnreadableState { tag: "row".to_owned(), version: 1 }).await;
         }
     }
 
