@@ -25,7 +25,13 @@ async fn careless(wf: Workflow, _: Outside, delay: u64) -> Outcome {
     });
     match wf.key().split(' ').next() {
         Some("sleeps") => wf.sleep("minute", 60 * SECOND).await?,
-        Some("works") => wf.step("work", async |_| Ok(pass(10).await)).await?,
+        Some("works") => {
+            let work = wf.step("work", async |_| {
+                pass(10).await;
+                Ok(())
+            });
+            work.await?;
+        }
         Some("joins") => drop(task.await),
         _ => {}
     }
