@@ -20,16 +20,16 @@ const TICKETS: Server<Tickets> = Server::named("tickets");
 
 #[derive(Default, Serialize, Deserialize, Wire)]
 struct Order {
-    #[serde(serialize_with = "counted")]
+    #[serde(skip_serializing_if = "counted")]
     prices: Vec<Decimal>,
     notes: Log<u8>,
 }
 
 thread_local!(static ENCODINGS: Cell<u32> = const { Cell::new(0) });
 
-fn counted<S: Serializer>(prices: &[Decimal], serializer: S) -> Result<S::Ok, S::Error> {
+fn counted(_: &[Decimal]) -> bool {
     ENCODINGS.set(ENCODINGS.get() + 1);
-    serializer.collect_seq(prices)
+    false
 }
 
 #[server]
@@ -103,6 +103,8 @@ fn a_read_does_not_encode_a_state_of_plain_types() {
     with_store(|store| async move {
         let order = store.get(ORDERS).key("a");
         order.add(Decimal::ONE).await?;
+        // The first read after a change examines the state.
+        order.total().await?;
         let before = ENCODINGS.get();
         assert!(before > 0, "the store runs on this thread");
         for _ in 0..3 {
