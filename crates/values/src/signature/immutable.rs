@@ -1,7 +1,7 @@
 //! Whether a shared reference can change what a value stores. Rust has no trait for that, so the type is [probed](super::probe).
 //!
 //! A hand-written `Deserialize` may put what it reads behind a lock. So only known types count, and those that serde derives of them.
-//! A hand-written `Serialize` may store a lock that is never read back, so the value is then [walked](writing).
+//! A hand-written `Serialize` may store a lock that is never read back, so the value is then [walked](writing) to find one.
 
 mod writing;
 
@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::layout::Kind;
-use super::probe::{Asked, Findings, Name, Probe, Step};
+use super::probe::{Asked, Findings, Name, Origin, Probe, Step};
 use super::trace::{deserialize, probe_with, then};
 use crate::assumptions::{contents_of_option, is_immutable_path, is_own_derived_visitor, without_pointers};
 use crate::cbor::Form;
@@ -23,7 +23,7 @@ use crate::memo::{self, Memo};
 #[must_use]
 pub fn is_immutable<T: Serialize + DeserializeOwned + 'static>(value: &T) -> bool {
     Known::of(TypeId::of::<T>(), type_name::<T>(), deserialize::<T>)
-        .is_some_and(|known| writing::is_as_derived(value, &known))
+        .is_some_and(|known| writing::is_derived(value, &known))
 }
 
 /// The parts of a type that are immutable.
@@ -40,8 +40,8 @@ enum Role {
     Leaf,
     /// One of the standard library.
     Container,
-    /// A struct or an enum with a derived `Deserialize`.
-    Derived,
+    /// A struct or an enum, with the place at which `Deserialize` is derived. A unit struct has none.
+    Derived(Option<Origin>),
 }
 
 impl Known {
@@ -117,49 +117,37 @@ impl Search {
         if value != name || !(is_container || is_own_derived_visitor(visitor)) {
             return false;
         }
-        self.known.roles.insert(name, if is_container { Role::Container } else { Role::Derived });
-        let Some(bytes) = self.immutable_parts(asked, path) else { return false };
-        // A hand-written `Serialize` could store a field that `Deserialize` skips.
-        let has_all_fields = findings
-            .layout
-            .get()
-            .is_some_and(|layout| layout.size() <= bytes.next_multiple_of(layout.align()));
-        is_container || asked.kind == Kind::Enum || has_all_fields
+        self.known
+            .roles
+            .insert(name, if is_container { Role::Container } else { Role::Derived(findings.origin.get()) });
+        self.has_immutable_parts(asked, path)
     }
 
-    /// The size of all its elements or fields, if each is immutable.
-    fn immutable_parts(&mut self, asked: Asked, path: &[Step]) -> Option<usize> {
+    fn has_immutable_parts(&mut self, asked: Asked, path: &[Step]) -> bool {
         let steps: Vec<_> = match asked.kind {
             Kind::Bare | Kind::Unit => Vec::new(),
             Kind::Struct | Kind::Enum => asked.names.iter().copied().map(Step::Name).collect(),
             Kind::List | Kind::Map | Kind::Tuple => {
                 (0..asked.kind.arity().unwrap_or(asked.length)).map(Step::Position).collect()
             }
-            _ => return None,
+            _ => return false,
         };
-        let mut members = BTreeSet::new();
-        let mut bytes = 0;
         for step in steps {
             let path = then(path, step.clone());
             let findings = self.probe(&path);
-            let part_bytes = match findings.asked.get() {
-                Some(contents @ Asked { by: None, .. }) => self.immutable_parts(contents, &path),
-                _ => findings
-                    .declared
-                    .get()
-                    .and_then(|(name, bytes)| self.is_immutable(name, &path).then_some(bytes)),
+            let is_immutable = match findings.asked.get() {
+                Some(contents @ Asked { by: None, .. }) => self.has_immutable_parts(contents, &path),
+                _ => findings.declared.get().is_some_and(|name| self.is_immutable(name, &path)),
             };
-            let is_alias = findings.member.get().is_some_and(|member| !members.insert(member));
-            match (part_bytes, step) {
-                (Some(_), _) if is_alias => {}
-                (Some(part_bytes), _) => bytes += part_bytes,
-                (None, Step::Name(variant)) if asked.kind == Kind::Enum => {
+            match step {
+                _ if is_immutable => {}
+                Step::Name(variant) if asked.kind == Kind::Enum => {
                     self.known.doubted_variants.insert(variant);
                 }
-                (None, _) => return None,
+                _ => return false,
             }
         }
-        Some(bytes)
+        true
     }
 }
 

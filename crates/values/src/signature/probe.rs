@@ -4,11 +4,11 @@
 //! a tuple, and the question which fields have defaults, need samples. For a signature, a program's own `Deserialize` never gets one.
 //! It does in the readable form, which is traced only for a description: when a person asks, and once for each stored type.
 
-use std::alloc::Layout;
 use std::any::type_name;
 use std::cell::Cell;
 use std::fmt;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::panic::Location;
 
 use serde::de::value::{BorrowedStrDeserializer, MapDeserializer};
 use serde::de::{self, DeserializeSeed, Deserializer, Visitor};
@@ -19,6 +19,7 @@ use crate::assumptions::{self, is_buffer, is_derived_name, is_derived_visitor, i
 use crate::cbor::Form;
 
 pub(super) type Name = &'static str;
+pub(super) type Origin = &'static Location<'static>;
 
 #[derive(Debug, Clone)]
 pub(super) enum Step {
@@ -39,12 +40,12 @@ pub(super) struct Findings {
     pub(super) sample_variant: usize,
     /// A newtype counts as a tuple of one. Otherwise it stands for its contents.
     pub(super) stops_at_newtypes: bool,
-    /// The name and the size of the type that its parent declares for it. Within an `Option` it has none.
-    pub(super) declared: Cell<Option<(Name, usize)>>,
-    /// That of the value of its visitor.
-    pub(super) layout: Cell<Option<Layout>>,
+    /// The name of the type that its parent declares for it. Within an `Option` it has none.
+    pub(super) declared: Cell<Option<Name>>,
     /// The name that serde has for the outermost type there, if it is a struct or an enum.
     pub(super) name: Cell<Option<Name>>,
+    /// The place in the source code that has given that name.
+    pub(super) origin: Cell<Option<Origin>>,
     pub(super) asked: Cell<Option<Asked>>,
     pub(super) is_name_accepted: Cell<bool>,
     /// Equal for a name and its aliases.
@@ -122,9 +123,11 @@ impl<'a> Probe<'a> {
         Self { findings, task: Task::Follow(path), is_variant: false }
     }
 
+    #[track_caller]
     fn note_name(self, name: Name) {
         if matches!(self.task, Task::Follow([])) && self.findings.name.get().is_none() && !name.is_empty() {
             self.findings.name.set(Some(name));
+            self.findings.origin.set(Some(Location::caller()));
         }
     }
 
@@ -134,7 +137,6 @@ impl<'a> Probe<'a> {
         length: usize,
         names: &'static [Name],
     ) -> Result<Parts<'a>, Stop> {
-        self.findings.layout.set(const { Some(Layout::new::<V::Value>()) });
         self.enter_as(Asked { kind, length, names, by: Some((type_name::<V>(), type_name::<V::Value>())) })
     }
 
@@ -212,6 +214,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         if parts.step.is_some() { visitor.visit_some(parts.onwards()) } else { visitor.visit_none() }
     }
 
+    #[track_caller]
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: Name, visitor: V) -> Result<V::Value, Stop> {
         self.note_name(name);
         match self.task {
@@ -229,6 +232,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor.visit_seq(self.enter::<V>(Kind::Tuple, length, &[])?)
     }
 
+    #[track_caller]
     fn deserialize_tuple_struct<V: Visitor<'de>>(
         self,
         name: Name,
@@ -245,6 +249,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor.visit_map(self.enter::<V>(kind, 0, &[])?).map_err(|_| Stop::Other)
     }
 
+    #[track_caller]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         name: Name,
@@ -261,6 +266,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         Err(Stop::Other)
     }
 
+    #[track_caller]
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         name: Name,
@@ -293,7 +299,7 @@ impl<'a> Parts<'a> {
     }
 
     fn onwards_to<T>(&self) -> Probe<'a> {
-        self.findings.declared.set(self.rest.is_empty().then_some((type_name::<T>(), size_of::<T>())));
+        self.findings.declared.set(self.rest.is_empty().then_some(type_name::<T>()));
         self.onwards()
     }
 

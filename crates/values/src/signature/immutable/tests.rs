@@ -152,14 +152,6 @@ mod types {
     }
 
     #[derive(Deserialize)]
-    pub(super) struct Skipped {
-        #[serde(alias = "old")]
-        hits: u64,
-        #[serde(skip)]
-        pending: AtomicU64,
-    }
-
-    #[derive(Deserialize)]
     #[serde(tag = "type")]
     pub(super) enum Tagged {
         Counter { count: AtomicU64 },
@@ -213,13 +205,12 @@ fn no_way_of_hiding_a_lock_counts_as_immutable() {
         is_immutable::<Converted>(),
         is_immutable::<Remote>(),
         is_immutable::<With>(),
-        is_immutable::<Skipped>(),
         is_immutable::<Tagged>(),
         is_immutable::<Adjacent>(),
         is_immutable::<Untagged>(),
         is_immutable::<Flattened>(),
     ];
-    assert_eq!(verdicts, [false; 16]);
+    assert_eq!(verdicts, [false; 15]);
 }
 
 #[test]
@@ -264,6 +255,10 @@ enum Quota {
     Used(AtomicU64),
 }
 
+fn is_unused<T>(_: &T) -> bool {
+    true
+}
+
 #[test]
 fn only_the_variants_that_a_value_has_count() {
     assert_eq!(verdicts(|| Quota::Unlimited), [true; 3]);
@@ -282,46 +277,101 @@ fn a_field_that_is_left_out_is_doubted_if_a_variant_could_hide_a_lock() {
         field: Option<T>,
     }
 
-    fn is_unused<T>(_: &T) -> bool {
-        true
-    }
-
     assert_eq!(verdicts(|| Sparse { field: Some(1) }), [true; 3]);
     assert_eq!(verdicts(|| Sparse { field: Some(Quota::Used(0.into())) }), [false; 3]);
 }
 
 #[test]
-fn a_skipped_lock_that_a_hand_written_serialize_adds_to_a_field_is_found() {
+fn a_tuple_is_doubted_if_a_variant_could_hide_a_lock_in_an_omitted_field() {
+    #[derive(Serialize, Deserialize)]
+    struct Sparse<T>(u8, #[serde(skip_serializing_if = "is_unused")] Option<T>);
+
+    #[derive(Serialize, Deserialize)]
+    enum Either<T> {
+        Sparse(u8, #[serde(skip_serializing_if = "is_unused")] Option<T>),
+    }
+
+    assert_eq!([verdicts(|| Sparse(1, Some(1))), verdicts(|| Either::Sparse(1, Some(1)))], [[true; 3]; 2]);
+    assert_eq!(verdicts(|| Sparse(1, Some(Quota::Used(0.into())))), [false; 3]);
+    assert_eq!(verdicts(|| Either::Sparse(1, Some(Quota::Used(0.into())))), [false; 3]);
+}
+
+#[test]
+fn each_shape_with_both_traits_derived_is_immutable() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Unit;
+
+    #[derive(Default, Serialize, Deserialize)]
+    struct Newtype(Unit);
+
+    #[derive(Default, Serialize, Deserialize)]
+    struct Cached {
+        part: Newtype,
+        #[serde(skip)]
+        _never_stored: AtomicU64,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum Wrapper {
+        Newtype(Cached),
+    }
+
+    assert_eq!(verdicts(|| Wrapper::Newtype(Cached::default())), [true; 3]);
+}
+
+/// It writes what a derived one would, until its skipped lock changes.
+macro_rules! hand_written {
+    ($type:ident) => {
+        impl Serialize for $type {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                let mut fields = serializer.serialize_struct(stringify!($type), 1)?;
+                match self.recent.load(Ordering::Relaxed) {
+                    0 => fields.serialize_field("total", &self.total)?,
+                    recent => fields.serialize_field("total", &(self.total + recent))?,
+                }
+                fields.end()
+            }
+        }
+    };
+}
+
+#[test]
+fn a_serialize_that_is_not_derived_is_doubted() {
     #[derive(Default, Deserialize)]
-    struct InPadding {
-        page: String,
+    struct Views {
         total: u32,
         #[serde(skip)]
         recent: AtomicU32,
     }
+    hand_written!(Views);
 
-    impl Serialize for InPadding {
-        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-            let mut fields = serializer.serialize_struct("InPadding", 2)?;
-            fields.serialize_field("page", &self.page)?;
-            fields.serialize_field("total", &(self.total + self.recent.load(Ordering::Relaxed)))?;
-            fields.end()
+    macro_rules! in_one_macro {
+        () => {
+            #[derive(Default, Deserialize)]
+            struct Generated {
+                total: u32,
+                #[serde(skip)]
+                recent: AtomicU32,
+            }
+            hand_written!(Generated);
+        };
+    }
+    in_one_macro!();
+
+    #[derive(Default, Clone, Serialize, Deserialize)]
+    #[serde(into = "Total")]
+    struct Converted(u32);
+
+    #[derive(Serialize)]
+    struct Total(u32);
+
+    impl From<Converted> for Total {
+        fn from(Converted(total): Converted) -> Self {
+            Self(total)
         }
     }
 
-    #[derive(Deserialize)]
-    enum InVariant {
-        Counted(u32, #[serde(skip)] AtomicU32),
-    }
-
-    impl Serialize for InVariant {
-        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-            let Self::Counted(total, recent) = self;
-            BTreeMap::from([("Counted", [total + recent.load(Ordering::Relaxed)])]).serialize(serializer)
-        }
-    }
-
-    assert!(is_immutable::<InPadding>() && is_immutable::<InVariant>(), "their types alone show nothing");
-    assert_eq!(verdicts(InPadding::default), [false; 3]);
-    assert_eq!(verdicts(|| InVariant::Counted(0, 0.into())), [false; 3]);
+    assert!(is_immutable::<Views>() && is_immutable::<Generated>(), "their types alone show nothing");
+    let all = [verdicts(Views::default), verdicts(Generated::default), verdicts(Converted::default)];
+    assert_eq!(all, [[false; 3]; 3]);
 }

@@ -1,31 +1,26 @@
-//! Whether a value's `Serialize` writes only what its `Deserialize` reads.
+//! Whether a value's `Serialize` is derived at every depth, so that it writes only the fields that the probe has seen.
 //!
-//! A derived `Serialize` passes each field by a reference into the value. A hand-written one that computes a field, perhaps from a
-//! lock that is never read back, passes a reference to its own stack frame.
+//! Generated code has the location of its name in `#[derive(…)]`. So `Serialize` is derived if it calls from the line of the derived
+//! `Deserialize`. The column must differ, because all code of a user's macro has one location.
 
 use std::any::type_name;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::hint::black_box;
-use std::ptr;
+use std::panic::Location;
 
 use serde::ser::{self, Serialize, Serializer};
 
 use super::{Known, Name, Role};
 use crate::cbor::Error;
 
-pub(super) fn is_as_derived<T: Serialize>(value: &T, known: &Known) -> bool {
-    let first_frame = 0_u8;
-    let walk = Walk { known, roles: RefCell::default(), first_frame: ptr::from_ref(&first_frame).addr() };
-    // The call is opaque, so all that `Serialize` computes is in later frames.
-    black_box(&(|| walk.visit(value)) as &dyn Fn() -> Result<(), Error>)().is_ok()
+pub(super) fn is_derived<T: Serialize>(value: &T, known: &Known) -> bool {
+    Walk { known, roles: RefCell::default() }.visit(value).is_ok()
 }
 
 struct Walk<'a> {
     known: &'a Known,
     /// By the address and length of the type's name.
     roles: RefCell<BTreeMap<(usize, usize), Option<Role>>>,
-    first_frame: usize,
 }
 
 impl Walk<'_> {
@@ -41,13 +36,6 @@ impl Walk<'_> {
         let key = (name.as_ptr().addr(), name.len());
         *self.roles.borrow_mut().entry(key).or_insert_with(|| self.known.role(name.trim_start_matches('&')))
     }
-
-    #[inline(never)]
-    fn is_computed(&self, address: usize) -> bool {
-        let marker = 0_u8;
-        let last_frame = black_box(ptr::from_ref(&marker)).addr();
-        (self.first_frame.min(last_frame)..self.first_frame.max(last_frame)).contains(&address)
-    }
 }
 
 /// The serializer of one container, struct or enum.
@@ -58,22 +46,33 @@ struct Part<'a> {
 }
 
 impl Part<'_> {
-    fn field<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
-        require(self.role == Role::Container || !self.walk.is_computed(ptr::from_ref(value).addr()))?;
-        self.walk.visit(value)
+    /// The start of a struct or a variant.
+    #[track_caller]
+    fn begin(self) -> Result<Self, Error> {
+        let caller = Location::caller();
+        let is_derived = match self.role {
+            Role::Derived(origin) => origin.is_some_and(|origin| {
+                (origin.file(), origin.line()) == (caller.file(), caller.line())
+                    && origin.column() != caller.column()
+            }),
+            Role::Leaf | Role::Container => true,
+        };
+        require(is_derived).map(|()| self)
     }
 
     fn container(self) -> Result<Self, Error> {
         require(self.role == Role::Container).map(|()| self)
     }
 
+    #[track_caller]
     fn variant(self, name: Name) -> Result<Self, Error> {
-        require(!self.walk.known.doubted_variants.contains(name)).map(|()| self)
+        require(!self.walk.known.doubted_variants.contains(name))?;
+        self.begin()
     }
 
-    /// A field that is left out may have a doubted variant.
-    fn skipped_field(self) -> Result<(), Error> {
-        require(self.walk.known.doubted_variants.is_empty())
+    /// A field that is left out may have a doubted variant. serde does not report those of a tuple struct or a tuple variant.
+    fn may_omit_field(self) -> Result<Self, Error> {
+        require(self.walk.known.doubted_variants.is_empty()).map(|()| self)
     }
 }
 
@@ -100,7 +99,7 @@ impl Serializer for Part<'_> {
     type SerializeStruct = Self;
     type SerializeStructVariant = Self;
 
-    // The types that are scalars are leaves, so this one was computed.
+    // The types that are scalars are leaves, so this `Serialize` is not derived.
     scalars! {
         serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8]) serialize_f32(f32) serialize_f64(f64)
         serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64)
@@ -116,7 +115,7 @@ impl Serializer for Part<'_> {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
-        self.container()?.field(value)
+        self.container()?.walk.visit(value)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Self, Error> {
@@ -132,25 +131,30 @@ impl Serializer for Part<'_> {
     }
 
     fn serialize_unit_struct(self, _: Name) -> Result<(), Error> {
-        Ok(())
+        require(matches!(self.role, Role::Derived(None) | Role::Container))
     }
 
+    #[track_caller]
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Result<(), Error> {
-        self.field(value)
+        self.begin()?.walk.visit(value)
     }
 
+    #[track_caller]
     fn serialize_tuple_struct(self, _: Name, _: usize) -> Result<Self, Error> {
-        Ok(self)
+        self.begin()?.may_omit_field()
     }
 
+    #[track_caller]
     fn serialize_struct(self, _: Name, _: usize) -> Result<Self, Error> {
-        Ok(self)
+        self.begin()
     }
 
+    #[track_caller]
     fn serialize_unit_variant(self, _: Name, _: u32, name: Name) -> Result<(), Error> {
         self.variant(name).map(drop)
     }
 
+    #[track_caller]
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
         self,
         _: Name,
@@ -158,13 +162,15 @@ impl Serializer for Part<'_> {
         name: Name,
         value: &T,
     ) -> Result<(), Error> {
-        self.variant(name)?.field(value)
+        self.variant(name)?.walk.visit(value)
     }
 
+    #[track_caller]
     fn serialize_tuple_variant(self, _: Name, _: u32, name: Name, _: usize) -> Result<Self, Error> {
-        self.variant(name)
+        self.variant(name)?.may_omit_field()
     }
 
+    #[track_caller]
     fn serialize_struct_variant(self, _: Name, _: u32, name: Name, _: usize) -> Result<Self, Error> {
         self.variant(name)
     }
@@ -177,11 +183,11 @@ macro_rules! compounds {
             type Error = Error;
 
             $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result<(), Error> {
-                self.field(value)
+                self.walk.visit(value)
             })*
 
             $(fn $skip(&mut self, _: Name) -> Result<(), Error> {
-                self.skipped_field()
+                self.may_omit_field().map(drop)
             })?
 
             fn end(self) -> Result<(), Error> {
