@@ -46,7 +46,10 @@ pub(super) fn read(text: &str, names: Option<&[&str]>, message: &mut dyn Target)
         [] => message.read(text).map_err(|_| Error::custom("it takes no arguments")),
         // If both forms fit, the name wins. If neither does, the error is about the form that the caller meant.
         [name] if has_only_key(text, name) => {
-            message.read(text).or_else(|error| message.read_bare(text).or(Err(error)))
+            // A type whose fields are all optional would take any object as its bare value, and ignore the key.
+            message.read(text).or_else(|error| {
+                (message.read_bare(text).is_ok() && has_field(message, name)).then_some(()).ok_or(error)
+            })
         }
         [name] => message.read_bare(text).or_else(|error| {
             message.read(text).map_err(|_| Error::custom(format_args!("argument `{name}`: {error}")))
@@ -79,6 +82,14 @@ fn has_only_key(text: &str, name: &str) -> bool {
     keys(text).is_some_and(|keys| keys.len() == 1 && keys.contains_key(name))
 }
 
+/// Whether the only argument, `name`, has a field of its own name.
+fn has_field(message: &dyn Target, name: &str) -> bool {
+    type Arguments = BTreeMap<String, BTreeMap<String, IgnoredAny>>;
+
+    let arguments = message.write().and_then(|text| from_str::<Arguments>(&text).ok());
+    arguments.is_some_and(|arguments| arguments.values().any(|fields| fields.contains_key(name)))
+}
+
 /// `None` unless the text is an object.
 fn keys(text: &str) -> Option<BTreeMap<String, IgnoredAny>> {
     from_str(text).ok()
@@ -92,5 +103,40 @@ impl<'de> SeqAccess<'de> for OneValue<'_, 'de> {
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>> {
         self.0.take().map(|json| seed.deserialize(json)).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    struct Update<T> {
+        patch: T,
+    }
+
+    fn argument<T: Serialize + DeserializeOwned>(text: &str) -> Result<T> {
+        let mut message = None::<Update<T>>;
+        read(text, Some(&["patch"]), &mut message).map(|()| message.unwrap().patch)
+    }
+
+    #[test]
+    fn a_wrong_named_argument_is_not_taken_for_a_bare_one_with_defaults() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Patch {
+            limit: Option<u32>,
+        }
+
+        assert_eq!(argument::<Patch>(r#"{"patch":{"limit":5}}"#).unwrap(), Patch { limit: Some(5) });
+        let error = argument::<Patch>(r#"{"patch":{"limit":-1}}"#).unwrap_err().to_string();
+        assert!(error.contains("invalid value: integer `-1`"), "{error}");
+    }
+
+    #[test]
+    fn a_bare_argument_may_have_a_field_of_its_own_name() {
+        assert_eq!(argument::<Update<u8>>(r#"{"patch":5}"#).unwrap().patch, 5);
+        assert_eq!(argument::<BTreeMap<String, u8>>(r#"{"patch":5}"#).unwrap()["patch"], 5);
     }
 }
