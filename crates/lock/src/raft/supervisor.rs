@@ -18,7 +18,7 @@ use super::{Timing, Voter};
 #[derive(Default)]
 pub(crate) struct Supervisor {
     voter: RwLock<Option<Arc<Voter>>>,
-    /// Held during the first start.
+    /// Held while a voter starts. Cancelling that would leave its file locked.
     starting: tokio::sync::Mutex<()>,
 }
 
@@ -47,6 +47,16 @@ impl Supervisor {
         Ok(voter)
     }
 
+    /// Ends `tasks`, among which is the supervisor's own, and closes the voter's file.
+    pub(crate) async fn stop(&self, tasks: &Tasks) {
+        let _one = self.starting.lock().await;
+        // The tasks end first, because one of them warns if the voter stops unexpectedly.
+        tasks.end().await;
+        if let Some(voter) = self.get() {
+            voter.stop().await;
+        }
+    }
+
     /// Starts a voter with tasks of its own, and makes it the current one.
     async fn open(&self, settings: &Settings) -> io::Result<(Arc<Voter>, Tasks)> {
         let Settings { net, file, voters, timing, tasks } = settings;
@@ -70,6 +80,7 @@ impl Supervisor {
                 voter.stop().await;
                 // A voter that has resigned meanwhile stays stopped.
                 let reopen = || async {
+                    let _one = self.starting.lock().await;
                     if voter.has_resigned() { Some(None) } else { self.open(&settings).await.ok().map(Some) }
                 };
                 let Some(started) = reopening.retry(reopen).await else { return };

@@ -12,6 +12,7 @@ mod histories;
 mod inbox;
 mod ordering;
 mod recovery;
+mod shutdown;
 mod simulated;
 mod timing;
 mod voters;

@@ -47,6 +47,8 @@ struct Shared {
     tasks: Tasks,
     /// Held while the files are opened.
     opening: tokio::sync::RwLock<()>,
+    /// Held while the supervisor opens or closes the files. Cancelling it then would leave them locked.
+    supervising: tokio::sync::Mutex<()>,
     rebuilds: AtomicU64,
     is_copy: Arc<AtomicBool>,
 }
@@ -84,6 +86,7 @@ impl Host {
             phase: Mutex::new(Phase::Closed),
             settings: OnceCell::new(),
             opening: tokio::sync::RwLock::new(()),
+            supervising: tokio::sync::Mutex::new(()),
             rebuilds: AtomicU64::new(0),
             is_copy: Arc::default(),
         }))
@@ -308,6 +311,7 @@ impl Host {
 
     /// Stops all replicas and closes the files. All acknowledged writes are already on disk.
     pub async fn shutdown(&self) {
+        let _supervising = self.0.supervising.lock().await;
         self.0.tasks.end().await;
         if let Phase::Running(node) = self.0.close() {
             node.stop().await;

@@ -83,6 +83,7 @@ impl Shared {
             let mut checks = CHECKS_PER_VERIFICATION;
             if let Some(node) = running {
                 let problem = node.failure().await;
+                let _supervising = self.supervising.lock().await;
                 tracing::error!(
                     ?problem,
                     "the durable store has stopped on this node; the other replicas continue to serve"
@@ -115,10 +116,12 @@ impl Shared {
     }
 
     async fn reopen(&self, settings: &Settings, application: &Arc<dyn Application>) -> Option<Arc<Node>> {
-        match self.start(settings, application).await {
-            Err(_) if self.discard_if_damaged(CHECKS_PER_VERIFICATION).await => {
-                self.start(settings, application).await.ok()
-            }
+        let start = || async {
+            let _supervising = self.supervising.lock().await;
+            self.start(settings, application).await
+        };
+        match start().await {
+            Err(_) if self.discard_if_damaged(CHECKS_PER_VERIFICATION).await => start().await.ok(),
             started => started.ok(),
         }
     }

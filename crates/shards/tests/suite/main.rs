@@ -10,6 +10,7 @@ mod members;
 mod panics;
 mod returning;
 mod rules;
+mod shutdown;
 #[expect(dead_code, reason = "other suites use the rest")]
 #[path = "../../../sim/tests/shared/site.rs"]
 mod simulated;
