@@ -28,8 +28,19 @@ async fn assert_one_ring(nodes: &[Node<'_>]) {
     for node in nodes {
         rings.push(node.data(&["inspect"]).await);
     }
-    assert!(rings.windows(2).all(|pair| pair[0] == pair[1]));
+    for (ring, node) in rings.iter().zip(nodes) {
+        for field in ["ring", "fingerprint", "tree"] {
+            assert_eq!(ring[field], rings[0][field], "the {field} of {}", node.id);
+        }
+    }
     assert_eq!(rings[0]["tree"].as_array().unwrap().len(), 160 * nodes.len());
+    // A probe may have failed before its session existed, which leaves a suspicion for a moment.
+    for node in nodes {
+        eventually("it describes the members as the first node does", async || {
+            node.data(&["inspect"]).await == nodes[0].data(&["inspect"]).await
+        })
+        .await;
+    }
 }
 
 #[tier::slow]
