@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use genserver::Tagged;
 use values::signature::Structure;
-use values::stored::{self, Tree, edits};
+use values::stored::{self, Tree, losses};
 
 use crate::format::encoding;
 use crate::format::registers::Register;
@@ -61,7 +61,7 @@ impl LaterNames {
     }
 
     pub(crate) fn check(&self, of: &Structure, value: &Tree) -> Result<(), String> {
-        let mut unknown = edits::unknown_fields(of, value).into_iter();
+        let mut unknown = losses::unknown_fields(of, value).into_iter();
         let found = unknown.find(|(name, has_value)| *has_value && self.names.contains(name));
         found.map_or(Ok(()), |(name, _)| {
             Err(format!(
@@ -82,7 +82,7 @@ pub(crate) fn tree_of(state: &Tagged) -> Option<Tree> {
 /// The type of the rows of the collection with this id in a state.
 pub(crate) fn row_type<'a>(of: &'a Structure, state: &Tagged, id: u64) -> Option<&'a Structure> {
     let mut found = None;
-    edits::visit(of, &encoding::tree_of(state)?, &mut |of, part| {
+    losses::visit(of, &encoding::tree_of(state)?, &mut |of, part| {
         if let Structure::Log(of) | Structure::Rows(_, of) = of
             && Header::of(part).is_some_and(|header| header.id() == id)
         {

@@ -1,38 +1,37 @@
 //! A server without a task, which a higher layer runs one handler at a time.
 
 mod checks;
+mod reply;
+mod tagged;
 
 use std::any::Any;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
-use netcore::NodeId;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use self::checks::{Checks, unsupported};
+pub use self::reply::SteppedReply;
+pub use self::tagged::Tagged;
 use crate::chain::Callers;
 use crate::context::Cx;
 use crate::envelope::{Core, Init, Letter, seal};
-use crate::error::{CallError, Stage, StartError};
+use crate::error::StartError;
 use crate::exit::Exit;
 use crate::json::{JsonError, JsonRequest};
 use crate::message::{Outcome, Wire};
 use crate::pid::Pid;
 use crate::process::{Options, Process};
 use crate::remote::held::Held;
-use crate::remote::refusal;
 use crate::resources::Resources;
-use crate::routes::{Constructor, Created, Creation, Delivery, ReplyForm, ReplyType, StagedCreation};
+use crate::routes::{Constructor, Created, Creation, Delivery, ReplyForm, StagedCreation};
 use crate::runloop::contain;
 use crate::scope::{self, Scope};
 use crate::server::GenServer;
-use crate::signature::{self, Mismatch, SignReply, Signature, Signatures};
+use crate::signature::{self, SignReply, Signature, Signatures};
 use crate::system::System;
 use crate::taken::Taken;
 
@@ -62,93 +61,6 @@ enum Turn<S: GenServer> {
     Absent(Box<Cx<S>>),
     StagedCreation(StagedCreation<S>, Box<Cx<S>>),
     Creating(Creation<S>),
-}
-
-/// An encoded message or state, with the tag and version of its type.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tagged {
-    /// The [tag](Wire::TAG) of its type.
-    pub tag: String,
-    /// The [version](Wire::VERSION) of its type.
-    pub version: u16,
-    /// The value, as [`System::encode`] writes it.
-    pub body: Bytes,
-}
-
-impl Tagged {
-    /// Encodes a value.
-    ///
-    /// # Errors
-    ///
-    /// [`CallError::Encode`]
-    pub fn encode<M: Wire>(system: &System, value: &M) -> Result<Self, CallError> {
-        Ok(Self { tag: M::TAG.to_owned(), version: M::VERSION, body: system.encode(value)? })
-    }
-
-    /// Whether it holds an `M`.
-    #[must_use]
-    pub fn is<M: Wire>(&self) -> bool {
-        self.tag == M::TAG && self.version == M::VERSION
-    }
-}
-
-/// The encoded reply to a [staged call](Stepped::stage_call). It is ready when the handler has answered.
-#[derive(Debug)]
-#[must_use = "dropping it notifies the handler that the call was cancelled"]
-pub struct SteppedReply {
-    call: netcore::Call,
-    node: NodeId,
-    reply_type: ReplyType,
-    signature: Signature,
-    translated: Option<Box<Tagged>>,
-}
-
-impl SteppedReply {
-    /// For a call in JSON, the message that was staged, as [`Stepped::translate`] returns it. `None` from the second time on.
-    pub fn take_translated(&mut self) -> Option<Tagged> {
-        self.translated.take().map(|translated| *translated)
-    }
-
-    /// The signature of the reply to a [signed call](Stepped::stage_signed_call), once it was ready. Empty for JSON, and for a bare reply.
-    #[must_use]
-    pub fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    /// Checks the `body` that it has returned, for a layer that can still undo the call.
-    ///
-    /// # Errors
-    ///
-    /// A caller whose type is `expected` may be unable to read it. For example, it has an appended variant.
-    pub fn check(&self, body: &[u8], expected: &Signature) -> Result<(), Mismatch> {
-        // A type reads its own values, even if it does not write what it asks for.
-        if self.signature.is_empty() || *(self.reply_type.signature)() == *expected.as_bytes() {
-            return Ok(());
-        }
-        values::signature::reply::check_value(body, self.signature.as_bytes(), expected.as_bytes())
-    }
-
-    /// Whether the handler's reply has the type `Result`.
-    #[must_use]
-    pub fn is_result(&self) -> bool {
-        self.reply_type.is_result
-    }
-}
-
-impl Future for SteppedReply {
-    type Output = Result<Bytes, CallError>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        // A reply that exists must show, even if the task has used up its budget.
-        let reply = Pin::new(&mut tokio::task::unconstrained(&mut self.call)).poll(context);
-        let reply = ready!(reply).map_err(|error| match error {
-            netcore::CallError::Refused(refusal) => refusal::error(refusal, &self.node, ""),
-            _ => CallError::Timeout { stage: Stage::Handling },
-        })?;
-        let (signature, body) = values::signature::reply::unframe(reply);
-        self.signature = signature;
-        Poll::Ready(Ok(body))
-    }
 }
 
 impl<S: GenServer> Stepped<S> {
@@ -300,7 +212,7 @@ impl<S: GenServer> Stepped<S> {
     }
 
     /// Like [`stage_call_from`](Self::stage_call_from), for a caller that may have other types. If they do not fit, no handler
-    /// runs, and the reply is [`CallError::Mismatch`].
+    /// runs, and the reply is [`CallError::Mismatch`](crate::CallError::Mismatch).
     ///
     /// # Errors
     ///
@@ -380,7 +292,7 @@ impl<S: GenServer> Stepped<S> {
     ///
     /// # Errors
     ///
-    /// As for `check_cast`, and [`CallError::Mismatch`].
+    /// As for `check_cast`, and [`CallError::Mismatch`](crate::CallError::Mismatch).
     pub fn check_signed_cast(
         &self,
         message: &Tagged,

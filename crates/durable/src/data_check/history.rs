@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use genserver::Tagged;
 use values::signature::Structure;
-use values::stored::{self, Tree, edits};
+use values::stored::{self, Tree, losses};
 
 use super::report::{Finding, Loss};
 use crate::format::schema::{Accepted, Encoded};
@@ -50,7 +50,7 @@ impl History {
         if let Some(Err(reason)) = self.later_names.as_ref().map(|names| names.check(of, &value)) {
             return Finding::Unreadable(reason);
         }
-        let visible = edits::unknown_fields(of, &value);
+        let visible = losses::unknown_fields(of, &value);
         for Loss { field, may_be_renamed } in &mut losses {
             // Where no description reaches, a new field that is empty may not even be written.
             let is_hidden = visible.iter().all(|(name, _)| name != field);

@@ -9,7 +9,7 @@ use keyed::Key;
 use values::cbor::{Form, Ignored};
 use values::stored::forms::Rewrite;
 use values::stored::unknown::Unknown;
-use values::stored::{self, Tree, edits};
+use values::stored::{self, Tree, losses};
 
 use super::report::{Finding, Loss};
 use crate::collections::row_type::{RowType, UNKNOWN_ROWS};
@@ -190,7 +190,7 @@ fn compare(stored: &[u8], ignored: &Ignored, rewrite: &Rewrite<'_>) -> Result<Fi
     // A value that is too deep to be read without its type is not compared.
     let shortened = || {
         let (written, _) = rewrite(stored, ignored.form).ok().filter(|(written, _)| written != stored)?;
-        edits::shortened_list(&stored::decode(stored).ok()?, &stored::decode(&written).ok()?)
+        losses::shortened_list(&stored::decode(stored).ok()?, &stored::decode(&written).ok()?)
     };
     match shortened() {
         Some(path) => Ok(Finding::Shortened(path)),
@@ -201,7 +201,7 @@ fn compare(stored: &[u8], ignored: &Ignored, rewrite: &Rewrite<'_>) -> Result<Fi
 fn losses(stored: &[u8], ignored: &Ignored, rewrite: &Rewrite<'_>) -> Result<Vec<Loss>, String> {
     let Some(unknown) = Unknown::of(stored, ignored, rewrite)? else { return Ok(Vec::new()) };
     let (written, _) = rewrite(stored, ignored.form)?;
-    let unwritten = edits::unwritten_fields(&stored::decode(stored)?, &stored::decode(&written)?);
+    let unwritten = losses::unwritten_fields(&stored::decode(stored)?, &stored::decode(&written)?);
     let loss = |field| Loss {
         may_be_renamed: unwritten.iter().any(|(name, is_beside)| *name == field && *is_beside),
         field,
@@ -247,10 +247,10 @@ async fn foreign_rows(
 }
 
 fn unwritten(stored: &Tree, written: &Tree) -> Finding {
-    if let Some(path) = edits::shortened_list(stored, written) {
+    if let Some(path) = losses::shortened_list(stored, written) {
         return Finding::Shortened(path);
     }
-    let fields = edits::unwritten_fields(stored, written).into_iter();
+    let fields = losses::unwritten_fields(stored, written).into_iter();
     Finding::Read(fields.map(|(field, may_be_renamed)| Loss { field, may_be_renamed }).collect())
 }
 

@@ -15,7 +15,7 @@ use shards::{Broken, encode};
 use values::cbor::{Form, same_items};
 use values::signature::Structure;
 use values::stored::unknown::Unknown;
-use values::stored::{self, Place, Tree, Value, edits};
+use values::stored::{self, Place, Tree, Value, losses};
 
 use super::key::Active;
 use super::stored::{After, Codec, Stored};
@@ -226,7 +226,7 @@ impl Converter<'_> {
         // A null would remove nothing, so no later check would see its name.
         let structure = kind.structure();
         if let Some((field, _)) =
-            edits::unknown_fields(&structure, &patch).iter().find(|(_, has_value)| !has_value)
+            losses::unknown_fields(&structure, &patch).iter().find(|(_, has_value)| !has_value)
         {
             return Err(format!("`{field}`: its type has no such field"));
         }

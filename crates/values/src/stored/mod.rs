@@ -8,6 +8,7 @@ pub mod defaults;
 pub mod edits;
 pub mod forms;
 mod identity;
+pub mod losses;
 mod outlined;
 pub mod unknown;
 mod value;
