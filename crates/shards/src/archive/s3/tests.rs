@@ -114,16 +114,18 @@ async fn a_refused_deletion_names_the_permission_and_object_lock() {
 
 #[tokio::test]
 async fn a_permanent_error_is_not_retried_and_has_its_remedy() {
-    for (status, code, remedy) in [
-        (403, "SignatureDoesNotMatch", "AWS_SECRET_ACCESS_KEY"),
-        (404, "NoSuchBucket", "create it"),
-        (301, "PermanentRedirect", "set AWS_REGION"),
-        (403, "RequestTimeTooSkewed", "clock"),
-        (400, "ExpiredToken", "AWS_SESSION_TOKEN"),
+    // A refusal may mean that the object is missing, so a listing follows it.
+    for (status, code, remedy, requests) in [
+        (403, "SignatureDoesNotMatch", "AWS_SECRET_ACCESS_KEY", 2),
+        (404, "NoSuchBucket", "create it", 1),
+        (301, "PermanentRedirect", "set AWS_REGION", 1),
+        (403, "RequestTimeTooSkewed", "clock", 2),
+        (400, "ExpiredToken", "AWS_SESSION_TOKEN", 2),
     ] {
-        let (archive, _) = bucket(&[(status, &error(code)), (200, "rows")]);
+        let (archive, heads) = bucket(&[(status, error(code).as_str()); 3]);
         let text = archive.patient().get("a").await.unwrap_err().to_string();
         assert!(text.contains(remedy) && !text.contains("hunter2"), "{text}");
+        assert_eq!(heads.try_iter().count(), requests, "{code}");
     }
 }
 
