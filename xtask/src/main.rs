@@ -26,6 +26,9 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::steps::Scope;
+// Cargo reports these as unused, because only the examples and the programs of the latest release need them.
+#[cfg(test)]
+use {clusterluck as _, postcard as _, svg as _, tokio_tungstenite as _, tracing_subscriber as _};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Automation of the clusterluck workspace")]
