@@ -94,6 +94,7 @@ fn is_in_volume(test: &str, mkfs: &str, prepare: &str) -> bool {
     false
 }
 
+#[tier::slow]
 #[tokio::test]
 async fn a_relative_data_directory_stays_in_place_when_the_working_directory_changes() {
     if env::var_os(AGAIN).is_none() {

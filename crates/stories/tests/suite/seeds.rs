@@ -106,6 +106,7 @@ fn backups_schedules_retention_and_termination_keep_every_promise() {
     assert_eq!(under_every_fault(upkeep::STORY, SEED).unreached(), [""; 0]);
 }
 
+#[tier::slow]
 #[test]
 fn queues_resumes_and_deletions_keep_every_promise() {
     let summary = one_seed(operations::STORY.short(), Faults::all().each_once(), SEED);

@@ -247,6 +247,7 @@ fn a_map_notices_another_order_of_its_items_also_while_they_run() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_call_gets_no_result_of_another_use_after_a_deploy() {
     /// A negative amount is taken.

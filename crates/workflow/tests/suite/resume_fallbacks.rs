@@ -135,6 +135,7 @@ fn a_handled_failure_raises_no_question_when_a_later_saga_fails() {
     check_orders(None);
 }
 
+#[tier::slow]
 #[test]
 fn a_handled_failure_raises_no_question_after_a_deploy() {
     check_orders(Some(reworded));

@@ -109,6 +109,7 @@ fn a_queued_step_costs_no_more_beside_many_others() {
     assert_visits_do_not_grow(Item::QueuedStep);
 }
 
+#[tier::slow]
 #[test]
 fn a_task_costs_no_more_beside_many_others() {
     assert_visits_do_not_grow(Item::Task);

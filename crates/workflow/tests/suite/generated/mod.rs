@@ -142,6 +142,7 @@ fn ordinary_programs_are_right_through_evictions_and_crashes() {
     check(ORDINARY);
 }
 
+#[tier::slow]
 #[test]
 fn ordinary_programs_undo_all_their_work_when_they_are_cancelled() {
     check(Class { cancels: true, figures: &["cancelled"], ..ORDINARY });
@@ -185,6 +186,7 @@ fn operated_programs_are_right_through_crashes() {
     check(Class { specials: &[Switched], ..OPERATED });
 }
 
+#[tier::slow]
 #[test]
 fn operated_programs_are_right_if_signals_are_their_fallbacks() {
     let grammar = Grammar { leaves: &[Step, Call, Sleep, Signal, Payment], ..OPERATED.grammar };

@@ -15,6 +15,7 @@ use super::builds::Site;
 use super::frozen::Frozen;
 use super::one_seed::in_a_world;
 
+#[tier::slow]
 #[test]
 fn runs_that_have_passed_a_deploy_go_on_and_those_that_slept_through_it_need_one_acceptance() {
     // Under the build ids of the release, the arguments of calls and messages are compared too.
@@ -62,6 +63,7 @@ fn the_check_lists_exactly_the_runs_that_slept() {
     });
 }
 
+#[tier::slow]
 #[test]
 fn a_run_with_two_builds_in_its_journal_pauses_at_a_careless_rename_after_the_upgrade() {
     // The first build has recorded one of these steps, and the second build the other.

@@ -39,6 +39,7 @@ fn an_archive_of_0_1_4_restores_to_times_before_and_after_its_splits() {
     check(golden("0.1.4/app"), Source::ArchiveBeforeSplits);
 }
 
+#[tier::slow]
 #[test]
 fn a_folder_a_backup_and_an_archive_of_0_1_5_open_whole() {
     for source in [Source::Folder, Source::Backup, Source::Archive, Source::ArchiveBeforeSplits] {

@@ -41,6 +41,7 @@ fn programs_that_follow_the_guide_never_pause() {
     check(&[Mistake::None], 36, DEPLOYS, &["completed", "failed"]);
 }
 
+#[tier::slow]
 #[test]
 fn starts_and_signals_take_effect_once_if_they_are_repeated_after_a_month() {
     check(&[Mistake::RepeatedStart, Mistake::RepeatedSignal], 6, &[(40, Incident::Month)], &["completed"]);
