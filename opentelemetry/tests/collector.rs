@@ -1,5 +1,4 @@
 //! What a collector is sent. It is a small one of this test's own, which takes OTLP over HTTP.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
