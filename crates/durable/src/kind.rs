@@ -1,6 +1,7 @@
 //! Kinds of durable servers: their first states, indexes and settings.
 
 mod any;
+mod declared_keys;
 pub(crate) mod index;
 mod retry;
 
@@ -223,7 +224,7 @@ impl<S: GenServer + Wire> Kind<S> {
     where
         I: IntoIterator<Item: MapKey + Serialize>,
     {
-        self.with_index(name, Function::new(values, None))
+        self.with_index(name, Function::new(values, None).with_model(I::Item::__model()))
     }
 
     pub(crate) fn with_index(mut self, name: &str, function: Function) -> Self {

@@ -93,6 +93,10 @@ impl Node {
                     .or_insert(fingerprint);
             }
         }
+        let keys = self.client.system.scope(|| how.declared_keys());
+        locked(&self.client.key_models)
+            .entry(kind.to_owned())
+            .or_insert(Box::new(move |table| keys.model(table)));
         let is_new = self.program.send_if_modified(|program| {
             let is_new = !program.kinds.contains_key(kind);
             if is_new {

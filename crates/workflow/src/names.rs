@@ -11,6 +11,7 @@ use durable::seams::promises::IndexValues;
 use durable::{Caller, Service, SpawnError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::keys::KeyModel;
 
 use crate::client::Workflows;
 use crate::client::kind::Kind;
@@ -158,7 +159,7 @@ impl<V: DeserializeOwned + 'static, K: SortKey> ViewIndex<V, K> {
         let function: IndexFunction = Arc::new(move |view, run, system| {
             IndexValues::of(|| Some((self.values)(&view.decode_in(system).ok()?, run)))
         });
-        indexes.push((self.name, function));
+        indexes.push((self.name, KeyModel::of::<K>(), function));
     }
 }
 

@@ -21,6 +21,7 @@ use crate::format::encoding::ranges::Selection;
 use crate::format::encoding::{self, ordered};
 use crate::format::sort_key::{ElementText, HasOrder, Ordered, SortKey};
 use crate::format::wire::Table;
+use crate::sync::locked;
 
 /// The rows of a [collection](crate::Durable::rows), an [index](crate::Durable::index) or a [scan](crate::Durable::scan), in ascending order.
 ///
@@ -237,6 +238,18 @@ impl<K: DeserializeOwned, V, O> Query<K, V, O> {
         O: HasOrder,
     {
         self.reader.count(limit)
+    }
+
+    /// The type that this node's program declares for the keys, if it changes their order.
+    pub(super) fn declared_model(&self) -> Option<KeyModel> {
+        let table = self.reader.table.as_ref().ok()?;
+        locked(&self.reader.client.key_models).get(table.kind())?(table)
+    }
+
+    /// Reads the keys in the order of that type.
+    pub(super) fn ordered_by(mut self, model: KeyModel) -> Self {
+        self.reader.model = model;
+        self.restart()
     }
 
     /// A query of all rows of the same table.

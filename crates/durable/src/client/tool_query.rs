@@ -1,9 +1,12 @@
 //! Queries for tools, whose bounds are JSON. A bound is read as the type of the stored keys, or the query fails.
+//!
+//! Stored keys do not tell a variant from a text. So variants have the order of their declaration only if this node has their type.
 
 use std::fmt;
 use std::ops::Bound;
 
 use shards::rows::Span;
+use values::keys::KeyModel;
 use values::keys::tool_keys::{self, Role};
 use values::stored::Value;
 
@@ -53,7 +56,7 @@ impl<V> ToolQuery<V> {
     /// Also [`Error::Invalid`] for a bound of another type than the stored keys.
     pub async fn next(&mut self) -> Result<Option<(Value, V)>, Error> {
         let Some(bounds) = self.bounds.clone() else { return self.next_within().await };
-        let mut query = self.narrowed(&bounds, &[])?;
+        let mut query = self.narrowed(&bounds, &[], None)?;
         let mut row = query.next_within().await?;
         // Usually the first row shows that the bounds are right as they are, and nothing else is read.
         let mut samples = Vec::from_iter(row.as_ref().map(|(key, _)| key.clone()));
@@ -61,8 +64,10 @@ impl<V> ToolQuery<V> {
         for (json, role) in bounds.keys() {
             is_right &= bounds.is_literal || self.sample(json, role, &mut samples).await?;
         }
-        if !is_right {
-            query = self.narrowed(&bounds, &samples)?;
+        // A type may reject bounds that are not converted yet.
+        let model = self.query.declared_model();
+        if !is_right || model.is_some() {
+            query = self.narrowed(&bounds, if is_right { &[] } else { &samples }, model)?;
             row = query.next_within().await?;
         }
         *self = query;
@@ -123,7 +128,12 @@ impl<V> ToolQuery<V> {
         Ok(tool_keys::is_confirmed(json, role, samples))
     }
 
-    fn narrowed(&self, bounds: &JsonBounds, samples: &[Value]) -> Result<Self, Error> {
+    fn narrowed(
+        &self,
+        bounds: &JsonBounds,
+        samples: &[Value],
+        model: Option<KeyModel>,
+    ) -> Result<Self, Error> {
         let read = |json: &str, role| tool_keys::read(json, role, samples).map_err(Error::invalid);
         let bound = |bound: &Bound<String>| match bound {
             Bound::Included(json) => read(json, Role::Bound).map(Bound::Included),
@@ -132,7 +142,7 @@ impl<V> ToolQuery<V> {
         };
         let (from, to) = (bound(&bounds.from)?, bound(&bounds.to)?);
         let widened = |bound: &Bound<Value>, is_upper| match bound {
-            Bound::Included(key) | Bound::Excluded(key) if !bounds.is_literal => {
+            Bound::Included(key) | Bound::Excluded(key) if !bounds.is_literal && model.is_none() => {
                 tool_keys::widened(key, is_upper).map(Bound::Included)
             }
             _ => None,
@@ -143,7 +153,8 @@ impl<V> ToolQuery<V> {
             let padded = (from.as_ref().map(tool_keys::padded), to.as_ref().map(tool_keys::padded));
             exact = Some(ordered::range(&padded).map_err(Error::invalid)?);
         }
-        let query = self.query.unread_copy().range((wide_from.unwrap_or(from), wide_to.unwrap_or(to)));
+        let query = model.into_iter().fold(self.query.unread_copy(), Query::ordered_by);
+        let query = query.range((wide_from.unwrap_or(from), wide_to.unwrap_or(to)));
         let query = match &bounds.prefix {
             Some(json) => query.prefix(&read(json, Role::Prefix)?),
             None => query,

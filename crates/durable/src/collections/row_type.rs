@@ -9,7 +9,7 @@ use genserver::Wire;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use values::cbor::{Form, Ignored};
-use values::keys;
+use values::keys::{self, KeyModel};
 use values::signature::Structure;
 use values::stored::forms::{self, RewriteFn};
 use values::stored::{self, Place};
@@ -32,6 +32,7 @@ pub(crate) struct RowType {
     pub(crate) convert: Read,
     pub(crate) read: fn(&[u8]) -> Result<Ignored, String>,
     pub(crate) check_key: fn(&[u8]) -> Result<(), String>,
+    pub(crate) key_model: fn() -> KeyModel,
     /// Of the keys and of the values.
     pub(crate) structures: fn() -> [Structure; 2],
     pub(crate) stored_structures: fn() -> [Structure; 2],
@@ -55,6 +56,7 @@ impl RowType {
             check_key: |stored| {
                 keys::check::<K>(stored).and_then(|()| ordered::decode::<K>(stored).map(drop))
             },
+            key_model: KeyModel::of::<K>,
             stored_structures: || [Structure::of_stored::<K>(&no_rows), Structure::of_stored::<V>(&no_rows)],
             structures: || [Structure::of::<K>(), Structure::of::<V>()],
         }

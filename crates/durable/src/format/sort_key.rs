@@ -11,6 +11,7 @@ use bytes::Bytes;
 use netkernel::NodeId;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use values::keys::KeyModel;
 use values::keys::ordered::elements;
 use values::keys::sorting::{AsStored, ByNumber, ByTime, Descending};
 use values::stored::Value;
@@ -66,11 +67,21 @@ pub trait SortKey: Serialize + DeserializeOwned + 'static {
 pub trait MapKey {
     /// Whether a range of such keys can be read without `in_stored_order`.
     type Order;
+
+    /// `None` if the keys have the order of their bytes.
+    #[doc(hidden)]
+    fn __model() -> Option<KeyModel> {
+        None
+    }
 }
 
 #[diagnostic::do_not_recommend]
 impl<K: SortKey> MapKey for K {
     type Order = Ordered;
+
+    fn __model() -> Option<KeyModel> {
+        Some(KeyModel::of::<K>())
+    }
 }
 
 impl<T> MapKey for AsStored<T> {

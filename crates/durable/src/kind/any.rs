@@ -10,6 +10,7 @@ use values::signature::Structure;
 use values::stored::unknown::Unknown;
 use values::stored::{self, forms};
 
+use super::declared_keys::DeclaredKeys;
 use super::index::Function;
 use super::{Kind, Options};
 use crate::collections::row_type::{DeclaredCollection, RowType};
@@ -210,6 +211,13 @@ impl dyn AnyKind + '_ {
     /// The names of its indexes.
     pub(crate) fn indexes(&self) -> Vec<&str> {
         self.untyped().indexes.iter().map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Call it in the scope of a system.
+    pub(crate) fn declared_keys(&self) -> DeclaredKeys {
+        let typed = |(name, function): &(String, Function)| Some((name.clone(), function.model?));
+        let indexes = self.untyped().indexes.iter().filter_map(typed).collect();
+        DeclaredKeys { indexes, collections: self.declared_collections() }
     }
 
     /// `None` if it has no such index.

@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use netkernel::host;
 use serde::Serialize;
+use values::keys::KeyModel;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::format::encoding::ordered;
@@ -21,6 +22,8 @@ pub(crate) struct Function {
     /// A higher layer's promise that all functions with this revision are equal.
     revision: Option<String>,
     fingerprint: OnceLock<Fingerprint>,
+    /// The type of its values, if that is known.
+    pub(crate) model: Option<KeyModel>,
 }
 
 /// The values of one state in an index, for a layer that handles a failing function itself.
@@ -58,6 +61,7 @@ impl Function {
             code: (size_of::<F>() == 0).then(|| hash(TypeId::of::<(S, F)>(), 0)),
             revision: revision.map(str::to_owned),
             fingerprint: OnceLock::new(),
+            model: None,
         }
     }
 
@@ -70,6 +74,7 @@ impl Function {
             code: None,
             revision: Some(revision.to_owned()),
             fingerprint: OnceLock::new(),
+            model: None,
         }
     }
 
@@ -77,6 +82,10 @@ impl Function {
         // Each process has the program at another address, but its functions keep their distances.
         let offset = (values as *const ()).addr().wrapping_sub((hash as *const ()).addr());
         Self { code: Some(hash(TypeId::of::<(S, K)>(), offset)), ..Self::new(values, None) }
+    }
+
+    pub(crate) fn with_model(self, model: Option<KeyModel>) -> Self {
+        Self { model, ..self }
     }
 
     /// The ordered values that a state has in the index.

@@ -44,6 +44,7 @@ use std::sync::Arc;
 use genserver::{Cx, GenServer, Routes, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::keys::KeyModel;
 
 pub use self::changes::Changes;
 use crate::client::Client;
@@ -180,7 +181,7 @@ impl<S: GenServer + Wire> Kind<S> {
     /// Maintains a declared index, as [`index`](Self::index) describes.
     #[must_use]
     pub fn indexed_by<K: SortKey>(self, index: Index<S, K>) -> Self {
-        self.with_index(index.name, Function::of_pointer(index.values))
+        self.with_index(index.name, Function::of_pointer(index.values).with_model(Some(KeyModel::of::<K>())))
     }
 }
 

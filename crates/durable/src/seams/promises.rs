@@ -3,6 +3,7 @@
 use genserver::{GenServer, Wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use values::keys::KeyModel;
 
 use crate::client::address::Durable;
 use crate::client::query::Query;
@@ -28,12 +29,13 @@ pub trait PromisingKind<S> {
     where
         I: IntoIterator<Item: Serialize>;
 
-    /// Like `index_with_revision`, for values of any type.
+    /// Like `index_with_revision`, for values whose type has this `model`.
     #[must_use]
     fn index_of_values(
         self,
         name: &str,
         revision: &str,
+        model: KeyModel,
         values: impl Fn(&S) -> IndexValues + Send + Sync + 'static,
     ) -> Self;
 
@@ -81,9 +83,10 @@ impl<S: GenServer + Wire> PromisingKind<S> for Kind<S> {
         self,
         name: &str,
         revision: &str,
+        model: KeyModel,
         values: impl Fn(&S) -> IndexValues + Send + Sync + 'static,
     ) -> Self {
-        self.with_index(name, Function::of_values(values, revision))
+        self.with_index(name, Function::of_values(values, revision).with_model(Some(model)))
     }
 
     fn flush_for_lists(mut self) -> Self {

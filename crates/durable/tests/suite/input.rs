@@ -153,7 +153,7 @@ const BOUNDS: &[(&str, &str, Result<&str, &str>)] = &[
     ("sparse", r#"["00000000-0000-0000-0000-000000000003", "2026-04-01T00:00:00Z"]"#, Ok("5")),
     ("sparse", r#"["00000000-0000-0000-0000-000000000003", null]"#, Ok("35")),
     ("variant", r#"{"Ok": "2026-04-01"}"#, Err("a time with an offset")),
-    ("variant", r#"{"Ok": "2026-04-01T00:00:00Z"}"#, Ok("5")),
+    ("variant", r#"{"Ok": "2026-04-01T00:00:00Z"}"#, Ok("51")),
     ("date", r#""2026-2-1""#, Err("layout")),
     ("date", r#""yesterday""#, Err("layout")),
     ("date", r#""2026-02""#, Ok("35")),

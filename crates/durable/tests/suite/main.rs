@@ -51,6 +51,7 @@ mod sorting;
 mod splits;
 mod streams;
 mod timers;
+mod tool_order;
 mod transactions;
 mod undone_splits;
 mod unknown_fields;

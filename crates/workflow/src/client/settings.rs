@@ -86,7 +86,7 @@ impl Settings {
     }
 
     pub(crate) fn define(self, store: &Caller, name: &str) -> Result<Definition, SpawnError> {
-        if let (Some((index, _)), None) = (self.indexes.first(), &self.initial_view) {
+        if let (Some((index, ..)), None) = (self.indexes.first(), &self.initial_view) {
             return Err(SpawnError::NoInitialView { flow: name.to_owned(), index: (*index).to_owned() });
         }
         let system = store.system();

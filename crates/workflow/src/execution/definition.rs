@@ -15,6 +15,7 @@ use netkernel::statistics::Subject;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use values::cbor::Form;
+use values::keys::KeyModel;
 
 use crate::execution::Execution;
 use crate::execution::activity::Activity;
@@ -38,7 +39,7 @@ use crate::replay::Replay;
 pub(crate) type Function = Box<dyn Fn(Arc<Execution>, Payload) -> BoxFuture<'static, Recorded> + Send + Sync>;
 
 /// Those of a kind's view, with their names.
-pub(crate) type Indexes = Vec<(&'static str, IndexFunction)>;
+pub(crate) type Indexes = Vec<(&'static str, KeyModel, IndexFunction)>;
 
 /// The values of a view in an index. `None` if it has another type, or a value cannot be stored.
 pub(crate) type IndexFunction = Arc<dyn Fn(&Payload, &RunInfo, &System) -> Option<IndexValues> + Send + Sync>;
@@ -193,8 +194,8 @@ impl Definition {
                 values(&view, &RunInfo::new(status, started_ms), self.store.system()).is_some()
             })
         };
-        match self.indexes.iter().find(|(_, values)| !takes_it(values)) {
-            Some((index, _)) => {
+        match self.indexes.iter().find(|(.., values)| !takes_it(values)) {
+            Some((index, ..)) => {
                 Err(format!("the index `{index}` has another type, panics, or has a value over its limit"))
             }
             None => Ok(view),
