@@ -108,8 +108,8 @@ pub(crate) trait File: Send + Sync + Debug {
     /// Like [`set_len`](Self::set_len), but the added range takes no space until it is written.
     fn set_len_sparsely(&self, len: u64) -> io::Result<()>;
 
-    /// Frees the blocks behind the end of the file, if this disk sets any aside there.
-    fn trim(&self) -> io::Result<()> {
+    /// Prepares a write that ends at `end`, so that the disk sets no blocks aside behind it.
+    fn prepare_append(&self, _end: u64) -> io::Result<()> {
         Ok(())
     }
 

@@ -17,8 +17,8 @@ use crate::files::{discard, fill};
 pub fn write_part(path: &Path, offset: u64, bytes: &[u8]) -> Result<(), FileError> {
     let (attempt, mode) = if offset == 0 { ("create", Open::CreateNew) } else { ("open", Open::Write) };
     let file = current().open(path, mode).map_err(failed(attempt, path))?;
-    file.write_all_at(offset, bytes)
-        .and_then(|()| file.trim())
+    file.prepare_append(offset + bytes.len() as u64)
+        .and_then(|()| file.write_all_at(offset, bytes))
         .map_err(failed("write", path))
         .and_then(|()| file.sync().map_err(failed("synchronise", path)))
         .inspect_err(|_| discard(path))

@@ -155,9 +155,9 @@ impl File for SystemFile {
         self.file.set_len(len)
     }
 
-    /// XFS allocates as much again as a growing file has, and keeps that for minutes if the file was opened more than once.
-    fn trim(&self) -> io::Result<()> {
-        self.file.set_len(self.len()?)
+    /// A write behind the end makes XFS allocate as much again as the file has, and the volume then looks that much fuller.
+    fn prepare_append(&self, end: u64) -> io::Result<()> {
+        self.file.set_len(end.max(self.len()?))
     }
 
     fn sync(&self) -> io::Result<()> {
