@@ -318,3 +318,28 @@ fn a_client_that_is_told_of_a_new_member_does_not_wait_for_the_one_that_hangs() 
         });
     }
 }
+
+#[test]
+fn a_client_that_loses_a_session_does_not_wait_for_the_member_that_hangs() {
+    for (hanging, lost) in [("n1", "n2"), ("n2", "n3"), ("n3", "n1")] {
+        sim::run(0..1, move |world| async move {
+            world.start(3, |builder: Builder| async { Ok(builder.start().await?) }).await?;
+            let connect = |builder: client::Builder| async {
+                let client = builder.connect().await?;
+                client.ring().nodes().for_each(|member| drop(client.addr::<Other>(&member.id, "other")));
+                Ok(client)
+            };
+            let clients = world.start(1, connect).await?;
+            world.run_for(SECOND).await;
+            world.pause(hanging);
+            let _newcomer = world.join();
+            world.run_for(SECOND).await;
+            world.kill(lost);
+            let learn = |client: Arc<Client>| async move {
+                tokio::time::timeout(3 * SECOND, client.until(|ring| ring.len() == 4)).await.is_ok()
+            };
+            assert!(clients.on("c1", learn).await?, "while {hanging} hangs");
+            Ok(())
+        });
+    }
+}
