@@ -323,7 +323,7 @@ fn started(tally: &Tally) -> String {
 
 fn tally_text(tally: &Tally, verb: &str) -> String {
     let unchanged = tally.unchanged.saturating_sub(tally.already_changed);
-    let unchanged = (unchanged > 0).then(|| format!("; {} needed no change", count(unchanged)));
+    let unchanged = (unchanged > 0).then(|| format!("; {} left unchanged", count(unchanged)));
     let refused = (tally.refused > 0).then(|| format!("; {BAD}{} refused{BAD:#}:", count(tally.refused)));
     let mut text = format!("{verb} {}{}", counted(tally.changed, "run"), started(tally));
     text.extend(unchanged.into_iter().chain(refused).chain(["\n".to_owned()]));
