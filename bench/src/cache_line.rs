@@ -25,6 +25,10 @@ pub fn cache_line_round_trip_ns() -> f64 {
             for _ in 0..BATCH {
                 line.0.store(pong + 1, Ordering::Release);
                 pong += 2;
+                #[expect(
+                    clippy::missing_spin_loop,
+                    reason = "the hint pauses for about as long as a trip takes"
+                )]
                 while line.0.load(Ordering::Acquire) != pong {}
             }
             batches.push(batch.elapsed().as_secs_f64() * 1e9 / f64::from(BATCH));

@@ -149,5 +149,5 @@ fn actions(root: &Path) -> Result<Outcome> {
 }
 
 /// A benchmark reads the clock and spawns tasks itself. The other exceptions are for files that are older than this check.
-const BENCHMARK_LINTS: &str = "clippy --locked -- -D warnings -A clippy::disallowed_methods \
+const BENCHMARK_LINTS: &str = "clippy --locked --keep-going -- -D warnings -A clippy::disallowed_methods \
     -A clippy::needless_borrow -A clippy::needless_borrows_for_generic_args -A clippy::redundant_closure";

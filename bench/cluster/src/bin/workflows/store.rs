@@ -11,6 +11,7 @@ use clusterluck_bench_cluster::load::{self, Call, Figures, Until};
 use clusterluck_bench_cluster::nodes::{Layer, Nodes};
 use clusterluck_bench_cluster::{Failure, PATIENCE, flows};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use testkit::until_ok;
 use tokio::time::sleep;
 
@@ -67,7 +68,7 @@ impl Store {
         }
     }
 
-    async fn execute<I: Serialize + Copy + Send + 'static>(
+    async fn execute<I: Serialize + DeserializeOwned + Copy + Send + 'static>(
         &self,
         kind: &str,
         input: I,
@@ -87,7 +88,7 @@ impl Store {
     }
 
     /// Starts a run for each number, whose key is that after a prefix. Returns when none of the kind is running.
-    pub async fn fill<I: Serialize + Clone + Send + 'static>(
+    pub async fn fill<I: Serialize + DeserializeOwned + Clone + Send + 'static>(
         &self,
         kind: &str,
         (prefix, numbers): (&'static str, Range<usize>),
