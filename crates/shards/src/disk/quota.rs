@@ -47,10 +47,12 @@ impl Disk {
         // No merge or checkpoint may write meanwhile.
         let (_merges, contents) = (locked(&self.merges), locked(&self.contents));
         self.health.check()?;
+        let _excluded = self.room.exclude_measurements();
         let Ok(space) = space::of(&self.path, None) else { return Ok(()) };
         let wanted_bytes = wanted_bytes.min(space.available_bytes / 2);
         let left_bytes = allocatable_bytes(&contents.tables.folder, wanted_bytes)
             .map_err(|error| self.health.fail_rows(&error))?;
+        self.freed(left_bytes, space.available_bytes);
         if left_bytes == wanted_bytes {
             self.room_until_bytes.store(rows_bytes + wanted_bytes, Ordering::Relaxed);
         } else if let Ok(used_bytes) = storage::used_bytes_in(&self.path) {
@@ -79,6 +81,7 @@ impl Disk {
         let Some(quota) = quota.filter(|quota| quota.confirmed.elapsed() >= CONFIRMED_EVERY) else {
             return Ok(());
         };
+        let _excluded = self.room.exclude_measurements();
         let is_raised = folder
             .has_room(host::random(), quota.left_bytes(&self.path) + RAISE_BYTES_MIN)
             .map_err(|error| self.health.fail_rows(&error))?;

@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use storage::{FileError, Space};
@@ -18,13 +19,16 @@ impl Disk {
     /// It fails if the files have vanished. Those that are open would go on taking writes.
     pub(crate) async fn measure(&self) -> Result<(), Broken> {
         let (folder, quota) = (self.path.clone(), *locked(&self.quota));
-        let space = match self.health.blocking(move || Ok(of(&folder, quota))).await? {
-            Err(error) if error.source.kind() == ErrorKind::NotFound => {
-                return Err(self.health.fail(vanished(&error.path)));
+        let (room, unsaved_bytes) = (Arc::clone(&self.room), self.unsaved.load(Ordering::Relaxed) as u64);
+        let measure = move || {
+            let _excluded = room.exclude_measurements();
+            match of(&folder, quota) {
+                Err(error) if error.source.kind() == ErrorKind::NotFound => return Ok(Err(error)),
+                space => room.measured(space.ok(), unsaved_bytes),
             }
-            space => space.ok(),
+            Ok(Ok(()))
         };
-        self.room.measured(space, self.unsaved.load(Ordering::Relaxed) as u64);
+        self.health.blocking(measure).await?.map_err(|error| self.health.fail(vanished(&error.path)))?;
         if self.room.is_low() && self.may_have_aside.swap(false, Ordering::Relaxed) {
             let folder = self.path.clone();
             let remove = move || aside::remove(&folder);
@@ -32,6 +36,35 @@ impl Disk {
             self.room.changed.notify_one();
         }
         Ok(())
+    }
+
+    /// Removes the replaced files that have no reader. It blocks.
+    pub(super) fn remove_replaced(&self) -> Result<(), Broken> {
+        let mut contents = locked(&self.contents);
+        let (folder, mut replaced) = (contents.tables.folder.clone(), contents.tables.begin_removal());
+        // Removing a large file takes long.
+        drop(contents);
+        let replaced_bytes = tables::used_bytes(&replaced);
+        let before = (replaced_bytes > 0).then(|| of(&self.path, None));
+        folder.remove_unread(&mut replaced).map_err(|error| self.health.fail_rows(&error))?;
+        let freed_bytes = replaced_bytes.saturating_sub(tables::used_bytes(&replaced));
+        let mut contents = locked(&self.contents);
+        let _excluded = self.room.exclude_measurements();
+        if let Some(Ok(before)) = before {
+            self.freed(freed_bytes, before.available_bytes + freed_bytes);
+        }
+        contents.tables.end_removal(replaced);
+        self.room.set_files(contents.tables.usage());
+        Ok(())
+    }
+
+    /// See [`Room::freed`](super::room::Room::freed). It blocks.
+    pub(super) fn freed(&self, bytes: u64, expected_bytes: u64) {
+        if bytes > 0
+            && let Ok(space) = of(&self.path, None)
+        {
+            self.room.freed(bytes, expected_bytes, space.available_bytes);
+        }
     }
 
     /// The space that deleting a table frees.
