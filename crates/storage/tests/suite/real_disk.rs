@@ -1,8 +1,9 @@
 //! Permissions, locks and sizes on the machine's own file system.
 
-use std::fs;
+use std::{fs, io};
 
 use storage::DatabaseError;
+use testkit::{PATIENCE, until};
 
 use crate::database::{insert, numbers, open_at};
 
@@ -83,7 +84,7 @@ fn free_space_is_part_of_the_volume() {
 #[test]
 fn a_volume_that_reports_no_size_is_not_taken_for_full() {
     let error = storage::free_space("/proc".as_ref()).unwrap_err();
-    assert_eq!(error.source.kind(), std::io::ErrorKind::Unsupported);
+    assert_eq!(error.source.kind(), io::ErrorKind::Unsupported);
 }
 
 #[test]
@@ -114,11 +115,12 @@ fn a_cached_read_misses_a_cold_page_cache_and_never_returns_a_part() {
     let file = storage::ReadOnlyFile::open(&path).unwrap();
     let read = || file.read_cached(50_000, 5_000).inspect(|read| assert_eq!(*read, bytes[50_000..55_000]));
     // The read-ahead that an attempt starts can finish within it, if this thread loses its core.
-    let misses = || {
-        file.evict().unwrap();
-        read().is_none()
+    // On a busy virtual machine that can go on for seconds.
+    let miss = || {
+        file.evict()?;
+        read().map_or(Ok(()), |_| Err(io::Error::other("it has waited for the disk").into()))
     };
-    assert!((0..100).any(|_| misses()), "it has waited for the disk");
+    until(PATIENCE, miss).unwrap();
 
     assert_eq!(file.read(0, bytes.len()).unwrap(), bytes);
     assert_eq!(read().is_some(), has_cached_reads(&path));
@@ -128,7 +130,7 @@ fn a_cached_read_misses_a_cold_page_cache_and_never_returns_a_part() {
 #[cfg(target_os = "linux")]
 fn has_cached_reads(path: &std::path::Path) -> bool {
     let (file, flags) = (fs::File::open(path).unwrap(), rustix::io::ReadWriteFlags::NOWAIT);
-    rustix::io::preadv2(file, &mut [std::io::IoSliceMut::new(&mut [0])], 0, flags).is_ok()
+    rustix::io::preadv2(file, &mut [io::IoSliceMut::new(&mut [0])], 0, flags).is_ok()
 }
 
 #[cfg(not(target_os = "linux"))]
