@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use netkernel::Address;
+use netcore::Address;
 use sim::cores::Link;
 
 use crate::message::Frame;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use netkernel::{Address, NodeId};
+use netcore::{Address, NodeId};
 
 use crate::event::Event;
 use crate::proto::{Image, Input, Machine, Now, Settings};

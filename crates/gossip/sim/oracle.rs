@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 use thiserror::Error;
 
 use crate::proto::{Actor, Context, Dot, Ended, Hash, Image, Machine, Standing, Version};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use netkernel::{Address, NodeId};
+use netcore::{Address, NodeId};
 
 use crate::error::LeaveError;
 use crate::event::Event;

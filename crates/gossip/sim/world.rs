@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use netkernel::{Address, NodeId};
+use netcore::{Address, NodeId};
 use sim::cores::{Environment, Network, Tcp};
 
 use crate::event::Event;

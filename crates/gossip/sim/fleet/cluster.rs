@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use netkernel::{Address, NodeId};
+use netcore::{Address, NodeId};
 use sim::cores::{Environment, Fate, Link, Network, Tcp};
 
 use super::{Spread, Traffic};

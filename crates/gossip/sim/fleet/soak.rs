@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::cluster::Fleet;
 use crate::liveness::{RemovalPolicy, RemoveAfter};

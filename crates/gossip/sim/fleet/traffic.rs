@@ -98,7 +98,7 @@ mod tests {
     use super::*;
     use crate::liveness::{Signal, Talk};
     use crate::message::{Frame, Header, Message};
-    use netkernel::Incarnation;
+    use netcore::Incarnation;
 
     #[test]
     fn frames_are_counted_by_what_they_say() {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use netkernel::NodeId;
+use netcore::NodeId;
 
 use super::cluster::{Fleet, Happening};
 use crate::proto::Input;

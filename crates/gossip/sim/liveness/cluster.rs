@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use netkernel::{Incarnation, NodeId};
+use netcore::{Incarnation, NodeId};
 use sim::cores::{Environment, Fate, Link, Network, Tcp};
 
 use super::{Measured, Trial};
