@@ -7,6 +7,7 @@ from decimal import Decimal
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Generic, TypeVar
+from uuid import UUID
 
 import pytest
 from pydantic import BaseModel, create_model
@@ -141,6 +142,18 @@ def test_a_float_takes_only_the_digits_of_a_float(of: Any) -> None:
     for number in ["9007199254740993", "1.000000000000000001"]:
         with pytest.raises(ValueError, match="would be rounded"):
             _values.load(f'{{"item": {number}}}', of)
+
+
+@pytest.mark.parametrize("of", [dict[str, list[dict[UUID, int]]], Box[list[dict[UUID, int]]]])
+def test_two_spellings_of_a_key_must_have_the_same_value(of: Any) -> None:
+    lower = str(UUID(int=2**128 - 1))
+
+    def text(second: int) -> str:
+        return _values.dump({"item": [{lower: 1, str(UUID(int=0)): 5, lower.upper(): second}]})
+
+    assert _values.dump(_values.load(text(1), of)).count(lower) == 1
+    with pytest.raises(ValueError, match=r"two spellings of one key give .*FFFFFFFF-.* different values"):
+        _values.load(text(2), of)
 
 
 def test_a_prefix_is_read_as_the_type_of_the_keys() -> None:

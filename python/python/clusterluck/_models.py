@@ -120,20 +120,28 @@ def is_of_pydantic(of: Any, method: str) -> bool:
 
 def objects(value: Any, plain: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
     """The models and dataclass objects in a value, each with its part of the value's JSON data."""
+    return ((each, part) for each, part in pairs(value, plain) if not isinstance(each, dict))
+
+
+def pairs(value: Any, plain: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
+    """Like `objects`, and also each dictionary that differs from its part in length."""
     names = _types.field_names(type(value))
     if getattr(value, "__pydantic_root_model__", False):
-        yield from objects(value.root, plain)
+        yield from pairs(value.root, plain)
     elif names is not None and isinstance(plain, dict):
         for name in names:
             key = next((key for key in keys(type(value), name) if key in plain), None)
             if key is not None:
-                yield from objects(getattr(value, name), plain[key])
+                yield from pairs(getattr(value, name), plain[key])
         yield value, plain
-    elif isinstance(value, dict) and isinstance(plain, dict) and len(value) == len(plain):
-        yield from objects(list(value.values()), list(plain.values()))
+    elif isinstance(value, dict) and isinstance(plain, dict):
+        if len(value) == len(plain):
+            yield from pairs(list(value.values()), list(plain.values()))
+        else:
+            yield value, plain
     elif isinstance(value, list | tuple) and isinstance(plain, list) and len(value) == len(plain):
         for each, part in zip(value, plain, strict=True):
-            yield from objects(each, part)
+            yield from pairs(each, part)
 
 
 def _difference(live: Any, reloaded: Any, at: str) -> str | None:

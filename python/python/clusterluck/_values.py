@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterator
 from decimal import Decimal
 from typing import Any, Literal, Union, get_args, get_origin, is_typeddict
 
-from clusterluck import _classes, _equality, _models, _numbers, _scalars, _types
+from clusterluck import _classes, _equality, _models, _numbers, _scalars, _spellings, _types
 from clusterluck._errors import CallFailed
 from clusterluck._models import UnknownFields
 from clusterluck._quoting import quote, refuse, shorten
@@ -371,10 +371,7 @@ def _make(kind: Any) -> _Reader:
             item = _lazily(of[0] if of else Any)
             return lambda plain, at: made(item(each, f"{at}[{n}]") for n, each in enumerate(_of(list, plain, at)))
     if issubclass(dict, container):
-        key, value = (_lazily(each) for each in of or (Any, Any))
-        return lambda plain, at: {
-            _key(key, k, at): value(v, f"{at}[{k!r}]") for k, v in _of(dict, plain, at).items()
-        }
+        return _dictionary(*(_lazily(each) for each in of or (Any, Any)))
     raise TypeError(f"a {container.__name__} cannot be read from JSON: make it a dataclass, or plain data")
 
 
@@ -383,6 +380,17 @@ def _bytes(kind: Any, numbers: list[Any], at: str) -> Any:
         return kind(numbers)
     except TypeError:
         refuse(numbers, "bytes", at)
+
+
+def _dictionary(key: _Reader, value: _Reader) -> _Reader:
+    def whole(plain: Any, at: str) -> Any:
+        given = _of(dict, plain, at)
+        made = {_key(key, k, at): value(v, f"{at}[{k!r}]") for k, v in given.items()}
+        if len(made) < len(given):
+            _spellings.check((_key(key, k, at) for k in given), given, at)
+        return made
+
+    return whole
 
 
 def _key(reader: _Reader, text: str, at: str) -> Any:
@@ -450,8 +458,9 @@ def _model(kind: Any) -> _Reader:
             rows = {name: value for name, value in plain.items() if isinstance(value, InRows)}
             plain = {name: value for name, value in plain.items() if name not in rows}
         made = _models.read(kind, dump(plain), at, is_stored=_reading.unknown is not None)
-        if _reading.unknown is None:  # a stored model has written its numbers itself
+        if _reading.unknown is None:  # a stored model has written its numbers and keys itself
             _numbers.check_model(made, plain, at)
+            _spellings.check_model(made, plain, at)
         if _reading.is_strict:
             for each, fields in _models.unknown_fields(made, plain).values():
                 if not _models.may_rename_fields(type(each)):

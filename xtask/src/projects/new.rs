@@ -71,7 +71,8 @@ fn check_token(project: &Path, home: &Path) -> Result<()> {
     stop(node)
 }
 
-/// A unit test replays within one real second, and a journal does not show the item of a numbered step. So only the lints find these.
+/// A unit test replays within one real second and reads no old value, and a journal does not show the item of a numbered step.
+/// So only the lints find these.
 fn check_lints(project: &Path) -> Result<()> {
     let file = project.join("src/order.rs");
     let source = fs::read_to_string(&file)?;
@@ -80,6 +81,10 @@ fn check_lints(project: &Path) -> Result<()> {
         (
             "fn _pay(wages: std::collections::HashMap<u8, u8>) { for _ in wages.into_iter().enumerate() {} }",
             "use a `BTreeMap`",
+        ),
+        (
+            r#"#[derive(Deserialize)] struct _Sale { #[serde(default = "std::time::SystemTime::now")] _at: std::time::SystemTime }"#,
+            "use `wf.now`",
         ),
     ] {
         fs::write(&file, source.clone() + mistake)?;

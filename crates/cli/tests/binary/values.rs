@@ -2,6 +2,7 @@
 
 mod samples;
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use clusterluck::app::prelude::*;
@@ -98,18 +99,22 @@ async fn relay(wf: Workflow, sample: Sample) -> Result<Vec<Sample>, Failure> {
 struct Product {
     id: Uuid,
     price: Decimal,
+    #[serde(default)]
+    stock: HashMap<Uuid, u8>,
 }
 
 #[derive(Serialize, Deserialize, Wire)]
 struct Purge {
     #[serde(default)]
     dry_run: bool,
+    #[serde(default)]
+    stock: HashMap<Uuid, u8>,
 }
 
 #[clusterluck::server]
 impl Product {
     async fn set(&mut self, id: Uuid, price: Decimal) {
-        *self = Self { id, price };
+        *self = Self { id, price, stock: HashMap::new() };
     }
 
     async fn purge(&self, how: Purge) -> bool {
@@ -313,6 +318,30 @@ async fn a_command_finds_keys_as_they_are_printed_and_names_an_unknown_field() {
         &run(&["workflow", "start", "purge", "p", r#"{"dry_run": true}"#, "--wait"]).await,
         &["result"]
     ));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_command_takes_two_spellings_of_a_key_with_different_values() {
+    let place = Place::new();
+    let node = &start(&place, 1).await[0];
+    let run = async |words: &[&str]| command(&place, node, words).await;
+    node.table::<Purge>("purges").copies(1).open().await.unwrap();
+    node.get(PRODUCTS).key("tea").set(ID, Decimal::ONE).timeout(PATIENCE).await.unwrap();
+    let (lower, upper) = (Uuid::max().to_string(), format!("{:X}", Uuid::max()));
+    let stock = |second: u8| format!(r#"{{"stock": {{"{lower}": 1, "{upper}": {second}}}}}"#);
+    let rejection = format!("stock.{lower}` different values");
+    for words in [
+        &["workflow", "start", "purge", "p"][..],
+        &["workflow", "signal", "purge", "p", "confirm"],
+        &["call", "products", "purge", "--key", "tea"],
+        &["table", "purges", "set", "p"],
+        &["durable", "patch", "products", "tea"],
+    ] {
+        let failure = run(&[words, &[&stock(2)]].concat()).await.failure();
+        assert!(failure.contains(&rejection), "{words:?}: {failure}");
+        let agreeing = run(&[words, &[&stock(1)]].concat()).await;
+        assert!(agreeing.success, "{words:?}: {agreeing:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,13 +14,15 @@ pub(crate) fn read<V: Serialize + DeserializeOwned>(given: &[u8]) -> Result<(V, 
     if let Err(rounded) = ignored.check_numbers(&value) {
         return Err(rounded.to_string());
     }
-    no_unknown_field(&ignored, given, &forms::rewrite::<V>)?;
+    nothing_dropped(&ignored, given, &forms::rewrite::<V>)?;
     let written = forms::write(&value, Form::Readable)?;
     Ok((value, written))
 }
 
-/// Fails if a type has dropped a field that is not null. serde reports none in a flattened or tagged part, so there the type is asked.
-pub(crate) fn no_unknown_field(ignored: &Ignored, given: &[u8], rewrite: &Rewrite<'_>) -> Result<(), String> {
+/// Fails if a type has dropped a field that is not null, or an entry of a map.
+///
+/// serde reports no field in a flattened or tagged part, so there the type is asked.
+pub(crate) fn nothing_dropped(ignored: &Ignored, given: &[u8], rewrite: &Rewrite<'_>) -> Result<(), String> {
     let unknown = match &ignored.with_value {
         Some(name) => Some(name.clone()),
         None if ignored.is_partial && !ignored.candidates().is_empty() => {
@@ -28,5 +30,8 @@ pub(crate) fn no_unknown_field(ignored: &Ignored, given: &[u8], rewrite: &Rewrit
         }
         None => None,
     };
-    unknown.map_or(Ok(()), |name| Err(format!("unknown field `{name}`")))
+    match unknown {
+        Some(name) => Err(format!("unknown field `{name}`")),
+        None => forms::check_spellings(given, ignored, rewrite),
+    }
 }

@@ -15,7 +15,7 @@ use super::{ImportRow, Rejection};
 use crate::collections::row_type::{RowType, UNKNOWN_ROWS};
 use crate::error::Error;
 use crate::foreign::Foreign;
-use crate::format::given::no_unknown_field;
+use crate::format::given::nothing_dropped;
 use crate::format::rows::collections::Header;
 use crate::format::rows::transactions::Values;
 use crate::format::wire::{TURN_BYTES_MAX, tagged};
@@ -81,7 +81,7 @@ pub(super) fn given_state(
     let rewrite = |body: &[u8], form| {
         kind.rewrite(system, &Tagged { body: Bytes::copy_from_slice(body), ..given.clone() }, form)
     };
-    no_unknown_field(&ignored, &row.value, &rewrite)?;
+    nothing_dropped(&ignored, &row.value, &rewrite)?;
     Ok((given, readable, collections))
 }
 

@@ -24,7 +24,7 @@ use crate::collections::row_type::{RowType, UNKNOWN_ROWS};
 use crate::error::Error;
 use crate::foreign::Foreign;
 use crate::format::encoding::{self, ordered};
-use crate::format::given::no_unknown_field;
+use crate::format::given::nothing_dropped;
 use crate::format::migration::{Convert, Converted, Rewrite};
 use crate::format::rows::collections::{Header, elements};
 use crate::format::rows::transactions::{StateFate, TurnRecord, Values};
@@ -241,7 +241,7 @@ impl Converter<'_> {
         parse_keys(&structure, &mut tree);
         let given = ordered::joined(Form::Readable.mark(), &tree.encode());
         let (readable, unread) = rewrite(&given, Form::Readable)?;
-        no_unknown_field(&unread, &given, &rewrite)?;
+        nothing_dropped(&unread, &given, &rewrite)?;
         let Some(unknown) = Unknown::of(&state.body, &ignored, &rewrite)? else {
             return kind.tagged(None, readable);
         };

@@ -28,6 +28,7 @@ struct Numbers {
     any: serde_json::Value,
     set: BTreeSet<Decimal>,
     map: BTreeMap<String, u8>,
+    by_price: BTreeMap<Decimal, u8>,
     tagged: Option<Tagged>,
 }
 
@@ -76,6 +77,9 @@ async fn a_message_in_json_keeps_its_numbers_and_fields_or_is_rejected() {
         (r#""wide": 16777217, "short": 16777217"#, program, rounded),
         (r#""short": 52.5200066"#, person, rounded),
         (r#""map": {"a": 1, "\u0061": 2}"#, program, "duplicate field `a`"),
+        (r#""by_price": {"1": 1, "01": 2}"#, program, "two spellings of one key give `numbers.by_price.1`"),
+        (r#""by_price": {"1": 1, "01": 2}"#, person, "two spellings of one key give `numbers.by_price.1`"),
+        (r#""by_price": {"01": 1, "02": 2}"#, person, r#""by_price":{"1":1,"2":2}"#),
         (r#""short": 52.5200066"#, program, "52.520008"),
         (r#""short": 0.10000000149011612"#, person, r#""short":0.1,"#),
         (r#""long": 0.10000000000000001"#, person, r#""long":0.1,"#),

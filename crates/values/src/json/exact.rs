@@ -26,7 +26,7 @@ pub enum Narrowing {
     Rejected,
 }
 
-/// Checks a text that a type has accepted. `rewrite` reads a text as that type, and writes it again. Most texts do not need it.
+/// Checks a text that a type has accepted. `rewrite` reads a text as that type, and writes it again.
 ///
 /// # Errors
 ///
@@ -39,7 +39,7 @@ pub fn check(
     Reading { text, arguments: &[], write: &|| rewrite(text), rewrite }.check_exact(narrowing)
 }
 
-/// Whether no type can change a text: its numbers are short, and no field is given twice.
+/// Whether its numbers are too short for any type to change them, and no name is given twice.
 pub(super) fn is_safe(text: &str) -> bool {
     let mut is_at_risk = false;
     let fields = check_fields_and(text, |token| {
@@ -54,15 +54,14 @@ pub(super) fn keeps_number<'a>(given: &'a str, written: Option<&'a str>) -> bool
     written == Some(given) || value(given).is_none_or(|given| written.and_then(value) == Some(given))
 }
 
-/// Like [`check`], for a text that its type has `written`, or has failed to write.
+/// Like [`check`], for a text that its type has `written`.
 pub(super) fn search(
     text: &str,
-    written: Option<&str>,
+    written: &str,
     narrowing: Narrowing,
     rewrite: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(), String> {
     let fields = check_fields(text);
-    let Some(written) = written else { return fields };
     // A `RawValue` keeps both fields.
     if fields.is_err() && check_fields(written).is_ok() {
         return fields;

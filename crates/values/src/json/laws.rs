@@ -222,8 +222,9 @@ fn assert_verdicts(text: &str, arguments: &[&str], rewrite: &dyn Fn(&str) -> Opt
     for narrowing in [Narrowing::Allowed, Narrowing::Rejected] {
         let exact = match reference::is_safe(text) {
             true => Ok(()),
-            false => exact::search(text, Some(&written), narrowing, rewrite),
+            false => exact::search(text, &written, narrowing, rewrite),
         };
+        let exact = exact.and_then(|()| reading.check_spellings(&written));
         assert_eq!(reading.check_exact(narrowing), exact, "{text} as {written}");
         let known = unknown.as_ref().map_or(Ok(()), |field| Err(format!("unknown field `{field}`")));
         assert_eq!(reading.check_whole(narrowing), exact.and(known), "{text} as {written}");

@@ -1,6 +1,6 @@
 //! Checks of the JSON that is exchanged with people and other languages. serde_json accepts more than a type keeps.
 //!
-//! A [`Reading`] compares a text with what its type writes. Only if that lacks something, [`exact`] and [`unknown_field()`] search for the cause.
+//! A [`Reading`] compares a text with what its type writes. Only if that lacks something, [`exact`], `spellings` and [`unknown_field()`] search for the cause.
 
 mod canonical;
 pub mod exact;
@@ -9,6 +9,7 @@ mod finite;
 mod laws;
 mod quoted;
 mod reading;
+pub(crate) mod spellings;
 mod tape;
 mod tokens;
 mod tree;
@@ -21,4 +22,6 @@ pub use self::reading::Reading;
 pub use self::tape::{Part, Tape};
 pub use self::tokens::{Token, TokenKind, tokens};
 pub use self::tree::Tree;
+#[cfg(feature = "stored")]
+pub(crate) use self::tree::has_long_integer;
 pub use self::unknown_field::unknown_field;

@@ -1,13 +1,13 @@
 //! Compares a JSON text with the text that its type writes for the same value.
 //!
 //! Usually each field and each number is written again in its place, which proves that the type has lost nothing. Otherwise it may
-//! only have moved or converted something. The searches of `exact` and `unknown_field` decide that, and read the text many times.
+//! only have moved or converted something. The searches of `exact`, `spellings` and `unknown_field` decide that, and read the text many times.
 
 use std::fmt;
 
 use super::exact::{self, Narrowing};
 use super::tape::{Part, Tape};
-use super::unknown_field;
+use super::{Tree, spellings, unknown_field};
 
 /// A text that a type has accepted.
 #[derive(Clone, Copy)]
@@ -36,16 +36,12 @@ impl Reading<'_> {
     ///
     /// # Errors
     ///
-    /// The description of a rounded number, or of a field that is given twice.
+    /// The description of a rounded number, or of a field or a key that is given twice.
     pub fn check_exact(self, narrowing: Narrowing) -> Result<(), String> {
-        if exact::is_safe(self.text) {
+        if !self.text.contains('{') && exact::is_safe(self.text) {
             return Ok(());
         }
-        let written = (self.write)();
-        match &written {
-            Some(written) if Kept::of(self.text, written, self.arguments).numbers => Ok(()),
-            _ => exact::search(self.text, written.as_deref(), narrowing, self.rewrite),
-        }
+        self.check_values(narrowing).map(drop)
     }
 
     /// Like [`check_exact`](Self::check_exact), and checks that the type has read all of it.
@@ -54,18 +50,31 @@ impl Reading<'_> {
     ///
     /// As for `check_exact`, or the description of an unknown field.
     pub fn check_whole(self, narrowing: Narrowing) -> Result<(), String> {
+        let Some(written) = self.check_values(narrowing)? else { return Ok(()) };
+        match unknown_field::search(self.text, &written, self.arguments, self.rewrite) {
+            Some(field) => Err(format!("unknown field `{field}`")),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns what the type has written, if that may lack a field.
+    fn check_values(self, narrowing: Narrowing) -> Result<Option<String>, String> {
         let Self { text, arguments, write, rewrite } = self;
-        let Some(written) = write() else { return exact::search(text, None, narrowing, rewrite) };
+        let Some(written) = write() else { return exact::check_fields(text).map(|()| None) };
         let kept = Kept::of(text, &written, arguments);
         if !kept.numbers && !exact::is_safe(text) {
-            exact::search(text, Some(&written), narrowing, rewrite)?;
+            exact::search(text, &written, narrowing, rewrite)?;
         }
-        if !kept.fields
-            && let Some(field) = unknown_field::search(text, &written, arguments, rewrite)
-        {
-            return Err(format!("unknown field `{field}`"));
+        if kept.fields {
+            return Ok(None);
         }
-        Ok(())
+        self.check_spellings(&written).map(|()| Some(written))
+    }
+
+    pub(super) fn check_spellings(self, written: &str) -> Result<(), String> {
+        let Some((given, written)) = Tree::parse(self.text).zip(Tree::parse(written)) else { return Ok(()) };
+        let rewrite = |trial: &Tree| Tree::parse(&(self.rewrite)(&trial.to_string())?);
+        spellings::check(given, &written, self.arguments, &rewrite)
     }
 }
 

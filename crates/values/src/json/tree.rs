@@ -1,11 +1,13 @@
 //! Any value without its type, and its JSON.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 
 use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use super::tokens::{TokenKind, tokens};
 use crate::assumptions::RAW_JSON;
 
 /// The data model of CBOR. Floats are kept as their bits, so that trees can be hashed.
@@ -36,6 +38,35 @@ pub enum Tree {
 }
 
 impl Tree {
+    /// `None` if an integer has more than 128 bits.
+    pub fn of_json(json: &RawValue) -> Option<Self> {
+        let text = json.get();
+        if !has_long_integer(text) {
+            return serde_json::from_str(text).ok();
+        }
+        match text.as_bytes().first()? {
+            b'[' => {
+                let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
+                items.into_iter().map(Self::of_json).collect::<Option<_>>().map(Self::List)
+            }
+            b'{' => {
+                let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
+                let mut fields = Vec::from_iter(fields);
+                // In the order of the text, as without a long integer.
+                fields.sort_by_key(|(_, value)| value.get().as_ptr());
+                let field = |(name, value)| Some((Self::Text(name), Self::of_json(value)?));
+                fields.into_iter().map(field).collect::<Option<_>>().map(Self::Map)
+            }
+            _ => text.parse().map(Self::Unsigned).or_else(|_| text.parse().map(Self::Negative)).ok(),
+        }
+    }
+
+    /// Like [`of_json`](Self::of_json), and also `None` if the text is malformed or nested too deeply.
+    pub(super) fn parse(json: &str) -> Option<Self> {
+        let tree = serde_json::from_str(json).ok()?;
+        if has_long_integer(json) { Self::of_json(serde_json::from_str(json).ok()?) } else { Some(tree) }
+    }
+
     /// The text of a `RawValue`, which serde_json writes as a struct.
     pub fn raw_json(&self) -> Option<&RawValue> {
         let Self::Map(entries) = self else { return None };
@@ -64,6 +95,13 @@ impl Tree {
             _ => float.is_nan().then_some("NaN"),
         }
     }
+}
+
+/// serde_json would round it to a float.
+pub(crate) fn has_long_integer(json: &str) -> bool {
+    let words = tokens(json).filter(|token| token.kind == TokenKind::Word).map(|token| token.text);
+    let mut integers = words.filter(|word| word.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit()));
+    integers.any(|word| word.parse::<u64>().is_err() && word.parse::<i64>().is_err())
 }
 
 /// As JSON. The floats that JSON lacks are strings, and have no quotes with `{:#}`.

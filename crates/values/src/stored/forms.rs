@@ -9,6 +9,7 @@ use super::unknown::Unknown;
 use super::{Tree, decode, decode_noting, reason};
 use crate::cbor::{self, Form, Ignored, same_items};
 use crate::erased::{AnyPair, Encodable, Pair, never_differs};
+use crate::json::spellings;
 
 /// Reads a value as its type, and writes it again in a form.
 pub type Rewrite<'a> = dyn Fn(&[u8], Form) -> Result<(Bytes, Ignored), String> + 'a;
@@ -98,6 +99,25 @@ pub fn rewrite<T: Serialize + DeserializeOwned>(
 ) -> Result<(Bytes, Ignored), String> {
     let (value, ignored) = decode_noting::<T>(bytes)?;
     Ok((encode_as(&value, form)?, ignored))
+}
+
+/// Checks a value that a tool has written in CBOR, and of which its type has `ignored` this.
+///
+/// # Errors
+///
+/// It has two spellings of one key of a map, with different values.
+pub fn check_spellings(given: &[u8], ignored: &Ignored, rewrite: &Rewrite<'_>) -> Result<(), String> {
+    if !ignored.may_have_dropped() {
+        return Ok(());
+    }
+    let (written, _) = rewrite(given, Form::Readable)?;
+    if same_items(given, &written) {
+        return Ok(());
+    }
+    let rewrite = |trial: &Tree| {
+        decode(&rewrite(&[ignored.form.mark(), &trial.encode()].concat(), Form::Readable).ok()?.0).ok()
+    };
+    spellings::check(decode(given)?, &decode(&written)?, &[], &rewrite)
 }
 
 /// Equal values get equal bytes, so that a replay of a workflow writes what the first execution wrote.

@@ -1,15 +1,14 @@
 //! Stored values without their types.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::value::RawValue;
 
 use crate::cbor::{self, Form};
-use crate::json::{self, TokenKind, Tree, exact};
+use crate::json::{self, Tree, exact, has_long_integer};
 use crate::keys::tool_keys;
 
 /// Any stored value, for tools that do not have its type. It is displayed as JSON, and parsed from JSON.
@@ -102,26 +101,6 @@ impl Value {
 }
 
 impl Tree {
-    /// `None` if an integer has more than 128 bits.
-    pub fn of_json(json: &RawValue) -> Option<Self> {
-        let text = json.get();
-        if !has_long_integer(text) {
-            return serde_json::from_str(text).ok();
-        }
-        match text.as_bytes().first()? {
-            b'[' => {
-                let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
-                items.into_iter().map(Self::of_json).collect::<Option<_>>().map(Self::List)
-            }
-            b'{' => {
-                let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
-                let field = |(name, value)| Some((Self::Text(name), Self::of_json(value)?));
-                fields.into_iter().map(field).collect::<Option<_>>().map(Self::Map)
-            }
-            _ => text.parse().map(Self::Unsigned).or_else(|_| text.parse().map(Self::Negative)).ok(),
-        }
-    }
-
     /// Whether it has a field or an element that `stored` lacks, other than a zero or an empty one. Only a default can have added that.
     pub fn adds_to(&self, stored: &Self) -> bool {
         self.additions(stored).next().is_some()
@@ -216,13 +195,6 @@ impl FromStr for Value {
     }
 }
 
-/// serde_json would round it to a float.
-fn has_long_integer(json: &str) -> bool {
-    let words = json::tokens(json).filter(|token| token.kind == TokenKind::Word).map(|token| token.text);
-    let mut integers = words.filter(|word| word.bytes().all(|byte| byte == b'-' || byte.is_ascii_digit()));
-    integers.any(|word| word.parse::<u64>().is_err() && word.parse::<i64>().is_err())
-}
-
 impl fmt::Display for Value {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.tree.fmt(formatter)
@@ -285,6 +257,8 @@ impl<'de> Deserialize<'de> for Value {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::stored::{decode, encode};
 
