@@ -1,16 +1,18 @@
 """A subclass keeps its fields and a number its digits, or the value is rejected."""
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field, make_dataclass
 from datetime import date, datetime, timezone
 from decimal import Decimal
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, Generic, TypeVar
+from typing import Annotated, Any, Generic, TypeVar
 from uuid import UUID
 
 import pytest
-from pydantic import BaseModel, create_model
+from pydantic import AfterValidator, BaseModel, create_model
+from typing_extensions import TypedDict
 
 from clusterluck import CallFailed, Client, Node, _values
 from clusterluck._collections import bounds
@@ -154,6 +156,33 @@ def test_two_spellings_of_a_key_must_have_the_same_value(of: Any) -> None:
     assert _values.dump(_values.load(text(1), of)).count(lower) == 1
     with pytest.raises(ValueError, match=r"two spellings of one key give .*FFFFFFFF-.* different values"):
         _values.load(text(2), of)
+
+
+class Shelf(TypedDict):
+    stock: dict[UUID, int]
+    row: int
+
+
+class Label(str):
+    pass
+
+
+def test_a_model_finds_two_spellings_in_any_container_and_may_drop_entries_itself() -> None:
+    lower = str(UUID(int=2**128 - 1))
+    stock = {lower: 1, lower.upper(): 2}
+    cases: list[tuple[Any, Any]] = [
+        (Box[Shelf], {"row": 1, "other": 1, "stock": stock}),
+        (Box[deque[dict[UUID, int]]], [stock]),
+        (Box[dict[UUID, Any]], {lower: 1, lower.upper(): True}),
+    ]
+    for of, item in cases:
+        with pytest.raises(ValueError, match="two spellings"):
+            _values.load(_values.dump({"item": item}), of)
+
+    class Labelled(BaseModel):
+        item: Annotated[dict[str, int], AfterValidator(lambda given: {Label(k): v for k, v in given.items() if v})]
+
+    assert _values.load('{"item": {"a": 0, "b": 1}}', Labelled).item == {"b": 1}
 
 
 def test_a_prefix_is_read_as_the_type_of_the_keys() -> None:

@@ -2,6 +2,7 @@
 
 import inspect
 import json
+from collections import deque
 from collections.abc import Callable, Collection, Iterator
 from typing import Any, cast
 
@@ -135,11 +136,13 @@ def pairs(value: Any, plain: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
                 yield from pairs(getattr(value, name), plain[key])
         yield value, plain
     elif isinstance(value, dict) and isinstance(plain, dict):
-        if len(value) == len(plain):
+        if value.keys() <= plain.keys():  # a `TypedDict` has its own order
+            yield from pairs(list(value.values()), [plain[key] for key in value])
+        elif len(value) == len(plain):
             yield from pairs(list(value.values()), list(plain.values()))
-        else:
+        if len(value) != len(plain):
             yield value, plain
-    elif isinstance(value, list | tuple) and isinstance(plain, list) and len(value) == len(plain):
+    elif isinstance(value, list | tuple | deque) and isinstance(plain, list) and len(value) == len(plain):
         for each, part in zip(value, plain, strict=True):
             yield from pairs(each, part)
 

@@ -85,6 +85,8 @@ pub struct Ignored {
     pub lacks_fields: bool,
     /// If `is_partial`, the text keys of all maps that were not read as structs, one after the other in CBOR.
     map_keys: Vec<u8>,
+    /// It has such a key, whether or not `is_partial`.
+    pub has_map_keys: bool,
     /// serde has chosen the type of a part by its contents, as for an untagged enum. So that may not be the type that was written.
     pub may_differ: bool,
     /// It has an untagged enum outside any tagged or flattened part.

@@ -74,7 +74,7 @@ impl Reading<'_> {
     pub(super) fn check_spellings(self, written: &str) -> Result<(), String> {
         let Some((given, written)) = Tree::parse(self.text).zip(Tree::parse(written)) else { return Ok(()) };
         let rewrite = |trial: &Tree| Tree::parse(&(self.rewrite)(&trial.to_string())?);
-        spellings::check(given, &written, self.arguments, &rewrite)
+        spellings::check(&given, &written, self.arguments, &rewrite)
     }
 }
 
@@ -151,4 +151,4 @@ impl Kept {
 }
 
 /// It bounds the stack. serde_json reads no deeper, except into a value that it ignores or keeps raw.
-const DEPTH_MAX: usize = 128;
+pub(super) const DEPTH_MAX: usize = 128;

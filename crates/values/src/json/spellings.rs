@@ -17,7 +17,7 @@ use super::Tree;
 ///
 /// The description of a key whose spellings have different values.
 pub(crate) fn check(
-    given: Tree,
+    given: &Tree,
     written: &Tree,
     arguments: &[&str],
     rewrite: &dyn Fn(&Tree) -> Option<Tree>,
@@ -29,27 +29,36 @@ pub(crate) fn check(
     if let [only] = arguments {
         forms.extend(argument(only));
     }
-    let (mut ascending, mut descending) = (given.clone(), given);
-    reorder(&mut ascending, &forms, Order::Ascending);
-    reorder(&mut descending, &forms, Order::Descending);
-    if ascending == descending {
-        return Ok(());
+    // serde cannot read some contents of an adjacently tagged enum before their tag.
+    for are_texts_first in [false, true] {
+        let [one, other] = [false, true].map(|is_descending| {
+            let mut trial = given.clone();
+            reorder(&mut trial, &forms, Order { are_texts_first, is_descending });
+            trial
+        });
+        if one == other {
+            break;
+        }
+        let read = || Some([rewrite(&one)?, rewrite(&other)?]);
+        if let Some(first) = read() {
+            let error = |path: String| {
+                format!("two spellings of one key give `{}` different values", shortened(&path))
+            };
+            return lasting_difference(&first, &read).map(error).map_or(Ok(()), Err);
+        }
     }
-    match lasting_difference(&|| Some([rewrite(&ascending)?, rewrite(&descending)?])) {
-        Some(path) => Err(format!("two spellings of one key give `{}` different values", shortened(&path))),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 #[derive(Clone, Copy)]
-enum Order {
-    Ascending,
-    Descending,
+struct Order {
+    are_texts_first: bool,
+    is_descending: bool,
 }
 
 /// Sorts each map with a key that no `written` form has, and returns a hash of the value. A null counts as no entry.
 ///
-/// It sorts by the hashes of the values. So among any number of spellings, each order ends with another value unless all are equal.
+/// It sorts by the hashes of the values. Merely reversing three spellings would miss the one in the middle.
 fn reorder(given: &mut Tree, written: &[&Tree], order: Order) -> u64 {
     match given {
         Tree::List(items) => items.iter_mut().enumerate().fold(0, |earlier, (nth, item)| {
@@ -60,21 +69,32 @@ fn reorder(given: &mut Tree, written: &[&Tree], order: Order) -> u64 {
             hash((earlier, reorder(item, &Vec::from_iter(written), order)))
         }),
         Tree::Map(entries) => {
-            let forms = Vec::from_iter(written.iter().map(|form| HashMap::<_, _>::from_iter(fields(form))));
+            // A type that makes a list or a text of it may depend on its order.
+            let is_converted = !written.is_empty()
+                && written.iter().all(|form| matches!(form, Tree::List(_) | Tree::Text(_)));
+            // Each is taken once, because a raw value may repeat a name many times.
+            let mut forms =
+                Vec::from_iter(written.iter().map(|form| HashMap::<_, _>::from_iter(fields(form))));
             let mut has_unwritten_key = false;
-            let mut hashed = Vec::from_iter(entries.drain(..).map(|(key, mut value)| {
-                let written = Vec::from_iter(forms.iter().filter_map(|form| form.get(&key).copied()));
-                has_unwritten_key |= value != Tree::Null && written.iter().all(|form| **form == Tree::Null);
-                (reorder(&mut value, &written, order), key, value)
-            }));
-            let whole = hashed.iter().map(|(value, key, _)| hash((key, value))).fold(1, u64::wrapping_add);
-            if has_unwritten_key {
-                hashed.sort_by_key(|(value, ..)| match order {
-                    Order::Ascending => *value,
-                    Order::Descending => !*value,
-                });
+            let mut hashed = Vec::new();
+            for (key, value) in &mut *entries {
+                let written = Vec::from_iter(forms.iter_mut().filter_map(|form| form.remove(&*key)));
+                has_unwritten_key |= *value != Tree::Null && written.iter().all(|form| **form == Tree::Null);
+                hashed.push(reorder(value, &written, order));
             }
-            entries.extend(hashed.into_iter().map(|(_, key, value)| (key, value)));
+            let whole = entries
+                .iter()
+                .zip(&hashed)
+                .map(|((key, _), value)| hash((key, value)))
+                .fold(1, u64::wrapping_add);
+            if has_unwritten_key && !is_converted {
+                let mut ranked = Vec::from_iter(hashed.into_iter().zip(entries.drain(..)));
+                ranked.sort_by_key(|(hash, (_, value))| {
+                    let is_late = order.are_texts_first && !matches!(value, Tree::Text(_));
+                    (is_late, if order.is_descending { !*hash } else { *hash })
+                });
+                entries.extend(ranked.into_iter().map(|(_, entry)| entry));
+            }
             whole
         }
         scalar => hash(scalar),
@@ -82,9 +102,11 @@ fn reorder(given: &mut Tree, written: &[&Tree], order: Order) -> u64 {
 }
 
 /// The path of a part in which two values differ alike each time that they are read. A random default and the order of a hash set do not.
-fn lasting_difference(read: &dyn Fn() -> Option<[Tree; 2]>) -> Option<String> {
-    let first = read().filter(|[one, other]| one != other)?;
-    let mut lasting = differences(&first);
+fn lasting_difference(first: &[Tree; 2], read: &dyn Fn() -> Option<[Tree; 2]>) -> Option<String> {
+    if first[0] == first[1] {
+        return None;
+    }
+    let mut lasting = differences(first);
     for _ in 0..REPETITIONS {
         if lasting.is_empty() {
             return None;

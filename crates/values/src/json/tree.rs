@@ -1,12 +1,13 @@
 //! Any value without its type, and its JSON.
 
-use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 
 use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use super::reading::DEPTH_MAX;
+use super::tape::{Part, Tape};
 use super::tokens::{TokenKind, tokens};
 use crate::assumptions::RAW_JSON;
 
@@ -38,33 +39,41 @@ pub enum Tree {
 }
 
 impl Tree {
-    /// `None` if an integer has more than 128 bits.
+    /// `None` if an integer has more than 128 bits, or the text is nested too deeply.
     pub fn of_json(json: &RawValue) -> Option<Self> {
         let text = json.get();
-        if !has_long_integer(text) {
-            return serde_json::from_str(text).ok();
-        }
-        match text.as_bytes().first()? {
-            b'[' => {
-                let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
-                items.into_iter().map(Self::of_json).collect::<Option<_>>().map(Self::List)
-            }
-            b'{' => {
-                let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
-                let mut fields = Vec::from_iter(fields);
-                // In the order of the text, as without a long integer.
-                fields.sort_by_key(|(_, value)| value.get().as_ptr());
-                let field = |(name, value)| Some((Self::Text(name), Self::of_json(value)?));
-                fields.into_iter().map(field).collect::<Option<_>>().map(Self::Map)
-            }
-            _ => text.parse().map(Self::Unsigned).or_else(|_| text.parse().map(Self::Negative)).ok(),
+        match has_long_integer(text) {
+            true => Self::of_part(Tape::of(text)?.root(), DEPTH_MAX),
+            false => serde_json::from_str(text).ok(),
         }
     }
 
-    /// Like [`of_json`](Self::of_json), and also `None` if the text is malformed or nested too deeply.
+    /// Like [`of_json`](Self::of_json), for any text. With an integer of more than 128 bits, all long ones become floats.
     pub(super) fn parse(json: &str) -> Option<Self> {
         let tree = serde_json::from_str(json).ok()?;
-        if has_long_integer(json) { Self::of_json(serde_json::from_str(json).ok()?) } else { Some(tree) }
+        let exact = || Self::of_part(Tape::of(json)?.root(), DEPTH_MAX);
+        has_long_integer(json).then(exact).flatten().or(Some(tree))
+    }
+
+    fn of_part(part: Part<'_>, depth: usize) -> Option<Self> {
+        let (text, depth) = (part.text(), depth.checked_sub(1)?);
+        if part.is_list() {
+            part.parts().map(|item| Self::of_part(item, depth)).collect::<Option<_>>().map(Self::List)
+        } else if part.is_object() {
+            let mut fields = Vec::from_iter(part.parts());
+            fields.sort_by_key(|field| field.at());
+            let entry = |field: Part<'_>| {
+                Some((
+                    Self::Text(str::from_utf8(field.name()).ok()?.to_owned()),
+                    Self::of_part(field, depth)?,
+                ))
+            };
+            fields.into_iter().map(entry).collect::<Option<_>>().map(Self::Map)
+        } else if has_long_integer(text) {
+            text.parse().map(Self::Unsigned).or_else(|_| text.parse().map(Self::Negative)).ok()
+        } else {
+            serde_json::from_str(text).ok()
+        }
     }
 
     /// The text of a `RawValue`, which serde_json writes as a struct.

@@ -107,17 +107,14 @@ pub fn rewrite<T: Serialize + DeserializeOwned>(
 ///
 /// It has two spellings of one key of a map, with different values.
 pub fn check_spellings(given: &[u8], ignored: &Ignored, rewrite: &Rewrite<'_>) -> Result<(), String> {
-    if !ignored.may_have_dropped() {
+    if !ignored.has_map_keys {
         return Ok(());
     }
-    let (written, _) = rewrite(given, Form::Readable)?;
-    if same_items(given, &written) {
-        return Ok(());
-    }
-    let rewrite = |trial: &Tree| {
-        decode(&rewrite(&[ignored.form.mark(), &trial.encode()].concat(), Form::Readable).ok()?.0).ok()
-    };
-    spellings::check(decode(given)?, &decode(&written)?, &[], &rewrite)
+    let rewritten = |cbor: &[u8]| rewrite(cbor, Form::Readable).ok().map(|(written, _)| written);
+    let Some(written) = rewritten(given).filter(|written| !same_items(given, written)) else { return Ok(()) };
+    let (Ok(given), Ok(written)) = (decode(given), decode(&written)) else { return Ok(()) };
+    let rewrite = |trial: &Tree| decode(&rewritten(&[ignored.form.mark(), &trial.encode()].concat())?).ok();
+    spellings::check(&given, &written, &[], &rewrite)
 }
 
 /// Equal values get equal bytes, so that a replay of a workflow writes what the first execution wrote.

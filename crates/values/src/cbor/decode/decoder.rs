@@ -109,6 +109,7 @@ impl<'de> Decoder<'de> {
     }
 
     fn end(&mut self) -> Result<(), Error> {
+        self.ignored.has_map_keys |= !self.ignored.map_keys.is_empty();
         if !self.ignored.is_partial {
             self.ignored.map_keys = Vec::new();
         }

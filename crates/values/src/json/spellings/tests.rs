@@ -5,11 +5,12 @@ use std::net::Ipv6Addr;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rust_decimal::Decimal;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
-use crate::json::Reading;
 use crate::json::exact::Narrowing;
+use crate::json::{Reading, Tree};
+use crate::stored::{self, forms};
 
 #[derive(Serialize, Deserialize, PartialEq, Eq, Hash)]
 enum Plan {
@@ -35,7 +36,15 @@ struct Shop {
     stock: HashMap<Uuid, Option<u128>>,
     tags: HashMap<Plan, HashSet<u8>>,
     routes: BTreeMap<Ipv6Addr, BTreeMap<Decimal, Vec<u8>>>,
+    #[serde(alias = "rack")]
     shelf: Option<Shelf>,
+    #[serde(deserialize_with = "in_given_order")]
+    steps: Vec<String>,
+    weight: f64,
+}
+
+fn in_given_order<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    Ok(super::fields(&Tree::deserialize(deserializer)?).map(|(key, _)| key.name()).collect())
 }
 
 fn next_number() -> u64 {
@@ -71,16 +80,23 @@ fn the_error_names_the_entry_whose_spellings_disagree() {
         (r#""routes": {"0::1": {"1": [1]}, "0:0::1": {"1": [2]}}"#, Some("routes.::1.1")),
         (r#""routes": {"0::1": {"1": [1, 2], "01": [2, 1]}}"#, Some("routes.::1.1")),
         (
-            r#""shelf": {"type": "Numbered", "of": {"1": 1}}, "tags": {"gold": [1], "premium": [2]}"#,
+            r#""rack": {"type": "Numbered", "of": {"1": 1}}, "tags": {"gold": [1], "premium": [2]}"#,
             Some("tags.premium"),
         ),
         (r#""tags": {"gold": [1, 2, 3], "premium": [3, 2, 1]}"#, None),
         (r#""routes": {"0::1": {"1": [1]}, "0::2": {"1": [2]}}"#, None),
+        (r#""steps": {"wash": 1, "dry": 2}"#, None),
         (r#""of_a_later_build": 1, "tags": {"gold": [1, 2, 3, 4, 5, 6, 7, 8]}"#, None),
     ] {
         let error = path.map(|path| format!("two spellings of one key give `{path}` different values"));
         assert_eq!(verdict(&format!("{{{fields}}}")).err(), error, "{fields}");
     }
+}
+
+#[test]
+fn an_integer_of_any_length_hides_nothing() {
+    let text = format!(r#"{{"weight": 1{}, "tags": {{"gold": [1], "premium": [2]}}}}"#, "0".repeat(40));
+    assert!(verdict(&text).unwrap_err().contains("tags.premium"));
 }
 
 proptest! {
@@ -95,6 +111,9 @@ proptest! {
         let texts = entries.iter().map(|(id, spelling, count)| format!(r#""{}": {count}"#, spelt(*id, *spelling)));
         let text = format!(r#"{{"{field}": {{{}}}}}"#, Vec::from_iter(texts).join(", "));
         prop_assert_eq!(verdict(&text).is_err(), loses, "{}", text);
+        let cbor = stored::encode(&stored::Value::parse_exact(&text).unwrap()).unwrap();
+        let (_, ignored) = stored::decode_noting::<Shop>(&cbor).unwrap();
+        prop_assert_eq!(forms::check_spellings(&cbor, &ignored, &forms::rewrite::<Shop>).is_err(), loses, "{}", text);
     }
 }
 
