@@ -328,15 +328,16 @@ async fn no_command_takes_two_spellings_of_a_key_with_different_values() {
     node.table::<Purge>("purges").copies(1).open().await.unwrap();
     node.get(PRODUCTS).key("tea").set(ID, Decimal::ONE).timeout(PATIENCE).await.unwrap();
     let (lower, upper) = (Uuid::max().to_string(), format!("{:X}", Uuid::max()));
-    let stock = |second: u8| format!(r#"{{"stock": {{"{lower}": 1, "{upper}": {second}}}}}"#);
-    let rejection = format!("stock.{lower}` different values");
-    for words in [
-        &["workflow", "start", "purge", "p"][..],
-        &["workflow", "signal", "purge", "p", "confirm"],
-        &["call", "products", "purge", "--key", "tea"],
-        &["table", "purges", "set", "p"],
-        &["durable", "patch", "products", "tea"],
+    let (rejection, product) =
+        (format!("stock.{lower}` different values"), format!(r#""id": "{ID}", "price": 1,"#));
+    for (words, fields) in [
+        (&["workflow", "start", "quote", "tea"][..], product.as_str()),
+        (&["workflow", "signal", "quote", "tea", "offer"], &product),
+        (&["call", "products", "purge", "--key", "tea"], ""),
+        (&["table", "purges", "set", "p"], ""),
+        (&["durable", "patch", "products", "tea"], ""),
     ] {
+        let stock = |second: u8| format!(r#"{{{fields} "stock": {{"{lower}": 1, "{upper}": {second}}}}}"#);
         let failure = run(&[words, &[&stock(2)]].concat()).await.failure();
         assert!(failure.contains(&rejection), "{words:?}: {failure}");
         let agreeing = run(&[words, &[&stock(1)]].concat()).await;
