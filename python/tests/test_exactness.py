@@ -11,7 +11,7 @@ from typing import Annotated, Any, Generic, TypeVar
 from uuid import UUID
 
 import pytest
-from pydantic import AfterValidator, BaseModel, create_model
+from pydantic import AfterValidator, AliasChoices, AliasPath, BaseModel, Field, create_model
 from typing_extensions import TypedDict
 
 from clusterluck import CallFailed, Client, Node, _values
@@ -183,6 +183,22 @@ def test_a_model_finds_two_spellings_in_any_container_and_may_drop_entries_itsel
         item: Annotated[dict[str, int], AfterValidator(lambda given: {Label(k): v for k, v in given.items() if v})]
 
     assert _values.load('{"item": {"a": 0, "b": 1}}', Labelled).item == {"b": 1}
+
+
+def test_a_model_finds_two_spellings_behind_an_alias_path() -> None:
+    class Report(BaseModel):
+        stock: dict[UUID, int] = Field(
+            validation_alias=AliasChoices(AliasPath("days", 5), AliasPath("days", -1, "end"))
+        )
+
+    lower = str(UUID(int=2**128 - 1))
+
+    def text(second: int) -> str:
+        return _values.dump({"days": [{}, {"end": {lower: 1, lower.upper(): second}}]})
+
+    assert _values.load(text(1), Report).stock == {UUID(lower): 1}
+    with pytest.raises(ValueError, match="two spellings"):
+        _values.load(text(2), Report)
 
 
 def test_a_prefix_is_read_as_the_type_of_the_keys() -> None:

@@ -4,6 +4,9 @@ import inspect
 import json
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from functools import reduce
+from operator import getitem
 from typing import Any, cast
 
 from clusterluck import _scalars, _types
@@ -77,7 +80,7 @@ def unknown_fields(model: Any, plain: Any) -> UnknownFields:
     """The fields that were ignored when the model was read from that data."""
     found = UnknownFields()
     for each, fields in objects(model, plain):
-        known = {key for name in _types.field_names(type(each)) or () for key in _read_keys(type(each), name)}
+        known = {path[0] for name in _types.field_names(type(each)) or () for path in _read_paths(type(each), name)}
         known.update(getattr(each, "model_extra", None) or ())
         if ignored := {key: value for key, value in fields.items() if key not in known}:
             found[id(each)] = (each, ignored)
@@ -86,18 +89,31 @@ def unknown_fields(model: Any, plain: Any) -> UnknownFields:
 
 def keys(of: Any, name: str) -> list[str]:
     """The keys that a field of a model or a dataclass may have in JSON. It is written with the first."""
+    return list(dict.fromkeys(path[0] for path in _paths(of, name)))
+
+
+def _paths(of: Any, name: str) -> list[list[Any]]:
+    """Where a field may be in JSON: the key that it is written with, then the paths that it is read from."""
     written = (of.model_fields[name].serialization_alias or name) if _types.is_model(of) else name
-    return list(dict.fromkeys([written, *_read_keys(of, name)]))
+    return [[written], *_read_paths(of, name)]
 
 
-def _read_keys(of: Any, name: str) -> list[str]:
-    """The keys that a field is read from. pydantic ignores an aliased field's name, unless its model allows it."""
+def _read_paths(of: Any, name: str) -> list[list[Any]]:
+    """The paths that a field is read from. pydantic ignores an aliased field's name, unless its model allows it."""
     if not _types.is_model(of) or not of.model_config.get("validate_by_alias", True):
-        return [name]
+        return [[name]]
     alias = of.model_fields[name].validation_alias
-    aliases = [getattr(each, "path", [each])[0] for each in getattr(alias, "choices", [alias]) if each is not None]
+    aliases = [getattr(each, "path", [each]) for each in getattr(alias, "choices", [alias]) if each is not None]
     takes_name = of.model_config.get("populate_by_name") or of.model_config.get("validate_by_name")
-    return [*aliases, name] if takes_name or not aliases else aliases
+    return [*aliases, [name]] if takes_name or not aliases else aliases
+
+
+def _find(plain: Any, paths: list[list[Any]]) -> Any:
+    """The part of JSON data at the first of the paths that it has, or `None`."""
+    for path in paths:
+        with suppress(LookupError, TypeError):
+            return reduce(getitem, path, plain)
+    return None
 
 
 def may_rename_fields(of: Any) -> bool:
@@ -131,9 +147,8 @@ def pairs(value: Any, plain: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
         yield from pairs(value.root, plain)
     elif names is not None and isinstance(plain, dict):
         for name in names:
-            key = next((key for key in keys(type(value), name) if key in plain), None)
-            if key is not None:
-                yield from pairs(getattr(value, name), plain[key])
+            if (part := _find(plain, _paths(type(value), name))) is not None:
+                yield from pairs(getattr(value, name), part)
         yield value, plain
     elif isinstance(value, dict) and isinstance(plain, dict):
         if value.keys() <= plain.keys():  # a `TypedDict` has its own order
